@@ -22,7 +22,6 @@ mod limiter;
 pub mod loss;
 mod mutex;
 pub mod observe;
-pub mod recipes;
 pub mod registry;
 mod retry;
 mod text;

@@ -1,10 +1,6 @@
 //! The factory for `mysql://` URLs.
 
-use std::sync::Arc;
-
-use async_trait::async_trait;
-use lock_core::backend::{ProviderFactory, ProviderInfo, ProviderUrl};
-use lock_core::{Capabilities, LockProvider, Result};
+use lock_core::backend::ProviderFactory;
 use lock_register::RegisterFactory;
 
 use crate::config::MysqlConfig;
@@ -28,44 +24,9 @@ use crate::provider::MysqlProvider;
 /// # Ok(())
 /// # }
 /// ```
-pub fn factory() -> MysqlFactory {
-    MysqlFactory
-}
-
-/// Creates providers from `mysql://` and `mariadb://` URLs. See [`factory`].
-///
-/// # Examples
-///
-/// ```
-/// # mod leasehold { pub use lock_core::*; pub use lock_mysql as mysql; }
-/// use leasehold::backend::ProviderFactory;
-///
-/// assert_eq!(leasehold::mysql::factory().schemes(), ["mysql", "mariadb"]);
-/// ```
-#[derive(Clone, Copy, Debug, Default)]
-pub struct MysqlFactory;
-
-#[async_trait]
-impl ProviderFactory for MysqlFactory {
-    fn schemes(&self) -> &[&str] {
-        &["mysql", "mariadb"]
-    }
-
-    fn aliases(&self) -> &[(&str, &str)] {
-        &[("mysql2", "mysql"), ("mysql+pymysql", "mysql"), ("mysql+mysqldb", "mysql")]
-    }
-
-    fn describe(&self, url: &ProviderUrl) -> Result<Option<(ProviderInfo, Capabilities)>> {
-        generic().describe(url)
-    }
-
-    async fn connect(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {
-        generic().connect(url).await
-    }
-}
-
-fn generic() -> RegisterFactory<MysqlConfig> {
-    RegisterFactory::new(MysqlFactory.schemes(), MysqlConfig::from_url, MysqlProvider::connect)
+pub fn factory() -> impl ProviderFactory {
+    RegisterFactory::new(&["mysql", "mariadb"], MysqlConfig::from_url, MysqlProvider::connect)
+        .with_aliases(&[("mysql2", "mysql"), ("mysql+pymysql", "mysql"), ("mysql+mysqldb", "mysql")])
         .lazy(|config| info(config, config.server()))
         .with_queue_if(|config| config.queue)
         .with_listing()

@@ -19,7 +19,7 @@ mod tls;
 mod url;
 
 pub use config::MysqlConfig;
-pub use factory::{MysqlFactory, factory};
+pub use factory::factory;
 pub use fence::{fence, fence_reader};
 /// The database driver, re-exported so that your version matches the one this crate uses.
 pub use mysql_async;

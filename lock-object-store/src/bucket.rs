@@ -16,7 +16,7 @@ use object_store::{Attribute, Attributes, GetOptions, PutMode, PutOptions, Updat
 use crate::clouds::{Dialect, Opened};
 use crate::config::ObjectStoreConfig;
 use crate::error::{self, Refusal, header};
-use crate::pace::Pace;
+use crate::spacing::WriteSpacing;
 use crate::retention::{LONGEST_KEEP, Retention};
 use crate::transport::{Exchange, Slot, is_ours};
 
@@ -30,7 +30,7 @@ pub(crate) struct Bucket {
     /// The bucket, as messages name it.
     pub(crate) place: String,
     pub(crate) path: String,
-    pub(crate) pace: Pace,
+    pub(crate) spacing: WriteSpacing,
     /// Whether the server wants ETags without their quotes.
     pub(crate) strips_quotes: AtomicBool,
     /// Makes a rejection temporary if earlier requests were accepted.
@@ -93,7 +93,7 @@ impl Bucket {
 
         let place = format!("the {} `{}`", dialect.bucket, config.bucket);
         Ok(Self {
-            pace: Pace::new(config.cloud.write_interval(opened.endpoint.as_deref())),
+            spacing: WriteSpacing::new(config.cloud.write_interval(opened.endpoint.as_deref())),
             opened,
             dialect,
             login: Login::new(&*place, Credentials::default()),
@@ -153,12 +153,12 @@ impl Bucket {
         expected: Option<&str>,
         content: Content,
     ) -> Result<Put> {
-        self.pace.wait(name).await;
+        self.spacing.wait(name).await;
         let send = || self.put_once(name, expected, &content);
         let put = repeating(self.throttle.begin_write(), send).await?;
         match put {
-            Put::Written(_) => self.pace.record_write(name, content.has_other_holders),
-            Put::Busy => self.pace.record_refusal(name),
+            Put::Written(_) => self.spacing.record_write(name, content.has_other_holders),
+            Put::Busy => self.spacing.record_refusal(name),
             Put::Mismatch => {}
         }
         Ok(put)
@@ -171,7 +171,7 @@ impl Bucket {
             let options = PutOptions { extensions, ..options.clone() };
             self.opened.store.put_opts(&path, content.bytes.clone().into(), options)
         };
-        let is_paced = !self.pace.interval.is_zero();
+        let is_paced = !self.spacing.interval.is_zero();
 
         let mut refusals = 0;
         loop {
@@ -187,7 +187,7 @@ impl Bucket {
                 _ if self.is_too_soon(&response) => refusals += 1,
                 _ => return Err(self.explain(&response, self.dialect.to_write, &path)),
             }
-            if !self.pace.wait_for_gap(refusals).await {
+            if !self.spacing.wait_for_gap(refusals).await {
                 return Ok(Put::Busy);
             }
         }
@@ -196,9 +196,9 @@ impl Bucket {
     /// Returns whether the response to a write only says that someone has just written the object.
     fn is_too_soon(&self, response: &Response<Bytes>) -> bool {
         let asked = header(response, "retry-after").and_then(|seconds| seconds.parse().ok());
-        let asks_for_more = asked.is_some_and(|it| Duration::from_secs(it) > self.pace.interval);
+        let asks_for_more = asked.is_some_and(|it| Duration::from_secs(it) > self.spacing.interval);
         Refusal::of(response) == Refusal::RateLimit
-            && !self.pace.interval.is_zero()
+            && !self.spacing.interval.is_zero()
             && !asks_for_more
     }
 

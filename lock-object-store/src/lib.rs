@@ -8,7 +8,7 @@ mod config;
 mod deferred;
 mod error;
 mod examine;
-mod pace;
+mod spacing;
 mod probe;
 mod provider;
 mod register;

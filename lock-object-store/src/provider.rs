@@ -36,7 +36,7 @@ impl ObjectStoreProvider {
         let server = opened.endpoint.as_deref().unwrap_or(&opened.account);
         let ObjectStoreConfig { cloud, bucket, settings, .. } = &config;
         let id = format!("{} {server} {bucket}", cloud.dialect().name);
-        let write_interval = objects.bucket.pace.interval;
+        let write_interval = objects.bucket.spacing.interval;
         let info = info(&config).with_store_id(id).with_write_interval(write_interval);
 
         let has_queue = has_queue(&config, write_interval);

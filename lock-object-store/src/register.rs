@@ -127,7 +127,7 @@ impl Register for Objects {
 
     fn limits(&self) -> Limits {
         match Limit::new(PACED_HOLDERS) {
-            Ok(few) if !self.bucket.pace.interval.is_zero() => {
+            Ok(few) if !self.bucket.spacing.interval.is_zero() => {
                 lock_cloud::limits().with_holders(few)
             }
             _ => lock_cloud::limits(),

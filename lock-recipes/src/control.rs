@@ -221,8 +221,8 @@ impl Control {
         self.request.as_ref().filter(|one| one.id > record.answered && !one.has_expired(now))
     }
 
-    /// Like [`pending_request`](Self::pending_request), for operators. Earlier versions renew no
-    /// request, but carry one out after the run for which it has waited.
+    /// Like [`pending_request`](Self::pending_request), for operators. A replica that may only read
+    /// the request cannot renew it, but carries it out after the run for which it has waited.
     pub(crate) fn visible_request(&self, record: &Record, now: Millis) -> Option<&Request> {
         let waits_since = record.running().and_then(|(_, run)| run.started);
         self.pending_request(record, waits_since.unwrap_or(now).min(now))

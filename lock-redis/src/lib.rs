@@ -9,7 +9,7 @@ mod examine;
 mod factory;
 mod keys;
 #[cfg(test)]
-mod mistakes;
+mod planted_bugs;
 mod net;
 mod ops;
 mod provider;

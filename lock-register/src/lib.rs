@@ -28,4 +28,4 @@ pub use contract::throttle::Throttle;
 pub use contract::time::Time;
 pub use contract::watch::{Changes, Watch};
 pub use factory::RegisterFactory;
-pub use provider::{RegisterProvider, describe, describe_listing};
+pub use provider::{RegisterProvider, describe};

@@ -195,9 +195,8 @@ impl<R: Register> RegisterProvider<R> {
 /// Describes a provider on a register with these limits, for
 /// [`ProviderFactory::describe`](lock_core::backend::ProviderFactory::describe).
 ///
-/// The result lacks [`Capability::List`]. Use [`describe_listing`] if the register implements
-/// [`Records`](crate::Records). Add [`Capability::Values`] yourself if you call
-/// [`with_values`](RegisterProvider::with_values).
+/// Add [`Capability::List`] if the register implements [`Records`](crate::Records), and
+/// [`Capability::Values`] if you call [`with_values`](RegisterProvider::with_values).
 pub fn describe(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabilities) {
     let info = info
         .with_fencing(true)
@@ -209,12 +208,6 @@ pub fn describe(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabiliti
         .with_max_holders(limits.holders());
     let traits = [Capability::FencingFloor, Capability::Inspect, Capability::Revoke];
     (info, traits.into_iter().collect())
-}
-
-/// Like [`describe`], for a register that implements [`Records`](crate::Records).
-pub fn describe_listing(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabilities) {
-    let (info, capabilities) = describe(info, limits);
-    (info, capabilities.iter().chain([Capability::List]).collect())
 }
 
 impl<R: Register> LockProvider for RegisterProvider<R> {

@@ -1,10 +1,7 @@
 //! The factory for `sqlite://` URLs.
 
-use std::sync::Arc;
-
-use async_trait::async_trait;
-use lock_core::backend::{ProviderFactory, ProviderInfo, ProviderUrl};
-use lock_core::{Capabilities, Error, LockProvider, Result};
+use lock_core::backend::{ProviderFactory, ProviderUrl};
+use lock_core::{Error, Result};
 use lock_register::RegisterFactory;
 
 use crate::host::require_supported_system;
@@ -28,54 +25,19 @@ use crate::provider::{SqliteProvider, info, store_name};
 /// # Ok(())
 /// # }
 /// ```
-pub fn factory() -> SqliteFactory {
-    SqliteFactory
-}
-
-/// Opens the file named by a `sqlite://` URL. See [`factory`].
-///
-/// # Examples
-///
-/// ```
-/// # mod leasehold { pub use lock_core::*; pub use lock_sqlite as sqlite; }
-/// use leasehold::backend::ProviderFactory;
-///
-/// assert_eq!(leasehold::sqlite::factory().schemes(), ["sqlite"]);
-/// ```
-#[derive(Clone, Copy, Debug, Default)]
-pub struct SqliteFactory;
-
-#[async_trait]
-impl ProviderFactory for SqliteFactory {
-    fn schemes(&self) -> &[&str] {
-        &["sqlite"]
-    }
-
-    fn aliases(&self) -> &[(&str, &str)] {
-        &[("sqlite3", "sqlite")]
-    }
-
-    fn describe(&self, url: &ProviderUrl) -> Result<Option<(ProviderInfo, Capabilities)>> {
-        generic().describe(url)
-    }
-
-    async fn connect(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {
-        generic().connect(url).await
-    }
+pub fn factory() -> impl ProviderFactory {
+    RegisterFactory::new(&["sqlite"], parse, open)
+        .with_aliases(&[("sqlite3", "sqlite")])
+        .lazy(|config| info().with_store_alias(store_name(config.path.as_ref())))
+        .with_queue_if(|config| config.queue)
+        .with_listing()
+        .with_values()
 }
 
 /// The contents of a URL.
 struct Config {
     path: String,
     queue: bool,
-}
-
-fn generic() -> RegisterFactory<Config> {
-    RegisterFactory::new(SqliteFactory.schemes(), parse, open)
-        .lazy(|config| info().with_store_alias(store_name(config.path.as_ref())))
-        .with_queue_if(|config| config.queue)
-        .with_listing()
-        .with_values()
 }
 
 async fn open(config: Config) -> Result<SqliteProvider> {

@@ -11,5 +11,5 @@ mod host;
 mod provider;
 mod register;
 
-pub use factory::{SqliteFactory, factory};
+pub use factory::factory;
 pub use provider::SqliteProvider;

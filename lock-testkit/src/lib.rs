@@ -45,7 +45,3 @@ pub use relay::Relay;
 pub use running::{CaseReport, Outcome, check, check_in_detail, run};
 pub use subject::{Foreign, Subject};
 pub use tracking::history::History;
-
-/// The guide for backend authors is `docs/writing-a-backend.md` in the repository. The
-/// [crate's documentation](crate) covers reruns, pinned skips and the report format.
-pub mod guide {}

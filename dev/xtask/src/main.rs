@@ -32,7 +32,7 @@ usage: cargo xtask <command>
   test <store>          redis, postgres, mysql, sqlite, etcd, kubernetes, dynamodb or object-store
   test ci               every store and `check`; `.ci/run` runs `test` and then this
   test release [part…]  the slow tier: the suites at full size and with default timeouts,
-                        compatibility, and the builds that users get; `soak` is another name for it;
+                        compatibility, and the builds that users get;
                         without names, it resumes an unfinished run on the same commit
   list [--json]         describes those parts, or prints only their names
   test portable         what runs on Windows and macOS: a build of the crates, and the suites in memory
@@ -79,14 +79,14 @@ fn main() -> ExitCode {
 
 fn dispatch(args: &[&str]) -> Result<ExitCode> {
     match *args {
-        [] | ["help" | "--help" | "-h"] | ["test" | "soak", "--help" | "-h"] => {
+        [] | ["help" | "--help" | "-h"] | ["test", "--help" | "-h"] => {
             print!("{USAGE}");
             Ok(ExitCode::SUCCESS)
         }
         ["test"] => test::quick(),
         ["test", "ci"] => test::ci(),
         ["test", "portable"] => test::portable(),
-        ["test", "release" | "all", ref parts @ ..] | ["soak", ref parts @ ..] => {
+        ["test", "release", ref parts @ ..] => {
             test::release(parts)
         }
         ["test", "--", ref extra @ ..] => test::cargo_test(extra),
@@ -97,7 +97,7 @@ fn dispatch(args: &[&str]) -> Result<ExitCode> {
         ["check", name] => check::check(name),
         ["fix"] => fix(),
         ["simulate", ref args @ ..] => simulate::simulate(args),
-        ["bench", "interop", ref args @ ..] | ["interop", ref args @ ..] => interop::interop(args),
+        ["bench", "interop", ref args @ ..] => interop::interop(args),
         ["bench", ref args @ ..] => bench::bench(args),
         ["conformance", directory] => report::conformance(directory.as_ref(), &[]),
         ["conformance", directory, "--", ref extra @ ..] => {

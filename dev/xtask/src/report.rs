@@ -99,24 +99,21 @@ impl Report {
         let mut report = Self::default();
         for line in text.lines() {
             let columns: Vec<_> = line.split('\t').collect();
-            let [suite, case, guarantees, outcome, _seconds, ref added @ ..] = columns[..] else {
+            let [suite, case, guarantees, outcome, _seconds, kind, count, messages, ..] = columns[..] else {
                 continue;
             };
             let suite = report.0.entry(suite.to_owned()).or_default();
             suite.total.add(outcome);
-            for id in guarantees.split(", ").filter_map(|cited| cited.strip_prefix("law ")) {
+            for id in guarantees.split(", ").filter_map(|cited| cited.strip_prefix("guarantee ")) {
                 suite.guarantees.entry(id.to_owned()).or_default().add(outcome);
             }
-            // The released versions of the test kit write five columns.
-            if let [kind, count, messages, ..] = added {
                 suite.reruns += count.parse::<usize>().unwrap_or_default();
                 let reruns = messages.split(" ;; ").filter(|why| !why.is_empty());
                 suite.notes.extend(reruns.map(|why| format!("rerun {case} after: {why}")));
-                if matches!(*kind, "slow" | "inconclusive") {
+                if matches!(kind, "slow" | "inconclusive") {
                     let reason = outcome.trim_start_matches("not shown: ");
                     suite.notes.push(format!("skipped {case} in this run ({kind}): {reason}"));
                 }
-            }
             if outcome == "failed" {
                 suite.notes.push(format!("FAILED {case}"));
             }
@@ -164,11 +161,10 @@ impl fmt::Display for Report {
 mod tests {
     use super::*;
 
-    const TEXT: &str = "mine\te1_a\tlaw E1\tshown\t0.25\t\t2\tno signal ;; timed out\n\
-                        mine\te1_f1_b\tlaw E1, law F1\tfailed\t1.00\t\t0\t\n\
-                        mine\tx1_c\tlaw X1\tnot shown: it needs a hook\t0.00\tunsupported\t0\t\n\
-                        mine\tm3_d\tlaw M3\tnot shown: it stalled\t0.00\tslow\t0\t\n\
-                        released\te1_a\tlaw E1\tshown\t0.25\n";
+    const TEXT: &str = "mine\te1_a\tguarantee E1\tshown\t0.25\t\t2\tno signal ;; timed out\n\
+                        mine\te1_f1_b\tguarantee E1, guarantee F1\tfailed\t1.00\t\t0\t\n\
+                        mine\tx1_c\tguarantee X1\tnot shown: it needs a hook\t0.00\tunsupported\t0\t\n\
+                        mine\tm3_d\tguarantee M3\tnot shown: it stalled\t0.00\tslow\t0\t\n";
 
     #[test]
     fn summary_lists_reruns_failures_and_slow_skips() {
@@ -181,7 +177,6 @@ mod tests {
                 "rerun e1_a after: timed out",
                 "FAILED e1_f1_b",
                 "skipped m3_d in this run (slow): it stalled",
-                "suite released: 1 passed, 0 skipped, 0 failed",
                 "reruns after timing failures: 2",
             ]
         );

@@ -18,3 +18,6 @@ pub use deadline::{batch_time_left, has_time_for};
 pub use percent_encoding::percent_decode_str;
 pub use reports::{encryption_finding, unless_unreadable, warn, without_settings};
 pub use task::{spawn, spawn_on};
+
+/// Every capability.
+pub const CAPABILITIES: &[crate::Capability] = crate::Capability::EVERY;

@@ -56,42 +56,7 @@ pub enum Capability {
 }
 
 impl Capability {
-    /// The ten capabilities of the first release.
-    ///
-    /// Despite its name, this list is incomplete. It never grows, so that a program that requires
-    /// all of it keeps working with its store. New code should name the capabilities that it needs.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # mod leasehold { pub use lock_core::*; pub use lock_memory as memory; }
-    /// use leasehold::{Capability, LockClient};
-    ///
-    /// let locks = LockClient::new(leasehold::memory::MemoryProvider::new());
-    /// locks.require(Capability::ALL.iter().copied())?;
-    /// # Ok::<(), lock_core::Error>(())
-    /// ```
-    pub const ALL: &[Self] = Self::KNOWN.split_at(10).0;
-
-    /// [`ALL`](Self::ALL) and the three capabilities that followed it, which is everything but
-    /// [`Values`](Self::Values).
-    ///
-    /// This list does not grow either. [`Capabilities::iter`] lists everything that a provider has.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # mod leasehold { pub use lock_core::*; pub use lock_memory as memory; }
-    /// use leasehold::{Capabilities, Capability};
-    ///
-    /// let store = leasehold::memory::MemoryProvider::new();
-    /// for one in Capability::KNOWN {
-    ///     println!("{one}: {}", Capabilities::of(&store).has(*one));
-    /// }
-    /// ```
-    pub const KNOWN: &[Self] = Self::EVERY.split_at(13).0;
-
-    const EVERY: &[Self] = &[
+    pub(crate) const EVERY: &[Self] = &[
         Self::Fencing,
         Self::FencingFloor,
         Self::HandOver,

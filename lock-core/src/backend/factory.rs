@@ -36,7 +36,7 @@ use crate::error::Result;
 ///     }
 ///
 ///     async fn connect(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {
-///         url.require_scheme_only()?;
+///         url.options(&[])?; // rejects every option
 ///         Ok(Arc::new(lock_memory::MemoryProvider::new()))
 ///     }
 /// }

@@ -84,7 +84,7 @@ pub(crate) mod inspect;
 mod list;
 mod lock;
 mod mode;
-mod pace;
+mod polling;
 mod provider;
 mod provider_info;
 mod queue;

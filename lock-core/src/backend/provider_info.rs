@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::identity::Identity;
-use super::pace::Pace;
+use super::polling::Polling;
 use super::{Capabilities, Capability, Limit, Mode};
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
@@ -45,7 +45,7 @@ pub struct ProviderInfo {
     expiry_delay: Duration,
     max_key_len: usize,
     max_holders: Option<Limit>,
-    pub(super) pace: Pace,
+    pub(super) polling: Polling,
     clock: Option<Arc<dyn Clock>>,
     pub(crate) jitter: Jitter,
     pub(super) store: Identity,
@@ -72,7 +72,7 @@ impl ProviderInfo {
             expiry_delay: Duration::ZERO,
             max_key_len: LockKey::MAX_LEN,
             max_holders: None,
-            pace: Pace::default(),
+            polling: Polling::default(),
             clock: None,
             jitter: Jitter::default(),
             store: Identity::default(),

@@ -24,7 +24,7 @@ mod fence;
 mod full_server;
 mod hand_overs;
 mod long_transactions;
-mod mistakes;
+mod planted_bugs;
 mod open_transactions;
 mod outages;
 mod quorum;

@@ -1,6 +1,5 @@
 //! The [`RedisConfig`] builder.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::path::Path;
 use std::time::Duration;
@@ -189,27 +188,6 @@ impl RedisConfig {
     pub fn password(mut self, password: impl Into<String>) -> Self {
         self.login.password = Some(password.into());
         self
-    }
-
-    /// Gets the password from a callback, so that it can be rotated while locks are held.
-    ///
-    /// The callback runs each time a connection is opened and overrides
-    /// [`password`](Self::password). Existing connections stay authenticated.
-    ///
-    /// Use [`credentials`](Self::credentials) if the callback is async or can fail.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use lock_redis::RedisConfig;
-    /// let config = RedisConfig::tcp("db-1", 6379)
-    ///     .user("locks")
-    ///     .password_from(|| std::fs::read_to_string("/run/secrets/redis").unwrap_or_default());
-    /// ```
-    pub fn password_from(self, source: impl Fn() -> String + Send + Sync + 'static) -> Self {
-        self.credentials(CredentialSource::from_fn(move |_| {
-            std::future::ready(Ok::<_, Infallible>(Credentials::from_password(source())))
-        }))
     }
 
     /// Gets the user and password for new connections from `source`, such as Vault or an IAM token.

@@ -264,7 +264,7 @@ async fn password_rotation_does_not_affect_held_locks() {
     let known = Arc::new(Mutex::new(PASSWORD.to_owned()));
     let source = Arc::clone(&known);
     let config = server.config().user("locks").prefix("app:");
-    let config = config.password_from(move || source.lock().unwrap().clone());
+    let config = config.credentials(crate::rotation::password_in(source));
     assert!(!format!("{config:?}").contains(PASSWORD));
     let locks = LockClient::new(RedisProvider::connect(config).await.unwrap());
     let acquire = locks.lock("k").ttl(Duration::from_secs(20));

@@ -23,7 +23,7 @@ async fn waiter_resubscribes(config: RedisConfig, servers: &[Server], channels: 
     let config = config.prefix("app:");
     let holder = client(config.clone()).await;
     let guard = holder.lock("k").ttl(Duration::from_secs(600)).acquire().await.unwrap();
-    let config = config.user("locks").password_from(move || source.lock().unwrap().clone());
+    let config = config.user("locks").credentials(crate::rotation::password_in(source));
     let waiter = tokio::spawn(client(config).await.lock("k").wait_forever().acquire());
     let is_subscribed = || servers.iter().any(|server| server.command(channels).contains("app:"));
     until(is_subscribed).await;
@@ -82,7 +82,7 @@ async fn burst_does_not_wait_for_a_cluster_driver_with_the_old_password() {
     let known = Arc::new(Mutex::new(PASSWORD.to_owned()));
     let source = Arc::clone(&known);
     let config = cluster.config().prefix("app:").user("locks");
-    let locks = client(config.password_from(move || source.lock().unwrap().clone())).await;
+    let locks = client(config.credentials(crate::rotation::password_in(source))).await;
     let mut guards = Vec::new();
     for n in 0..LOCKS {
         let lock = locks.lock(format!("k{n}")).ttl(Duration::from_secs(600));
@@ -198,4 +198,12 @@ async fn cluster_client_replaces_a_retired_user() {
     *user.lock().unwrap() = ("locks", PASSWORD);
     cluster.servers.iter().for_each(|server| server.ok(&["ACL", "SETUSER", "old", "reset"]));
     soon(released(guard)).await;
+}
+
+/// Returns a source that reads the password anew for each connection.
+pub(crate) fn password_in(known: Arc<Mutex<String>>) -> lock_core::connection::CredentialSource {
+    lock_core::connection::CredentialSource::from_fn(move |_| {
+        let password = known.lock().unwrap().clone();
+        std::future::ready(std::io::Result::Ok(lock_core::connection::Credentials::from_password(password)))
+    })
 }

@@ -76,7 +76,7 @@ async fn rotated_password_is_read_for_every_new_connection() {
     let known = Arc::new(Mutex::new(PASSWORD.to_owned()));
     let source = Arc::clone(&known);
     let config = deployment.config().user("locks").prefix("app:");
-    let config = config.password_from(move || source.lock().unwrap().clone());
+    let config = config.credentials(crate::rotation::password_in(source));
     let provider = RedisProvider::connect(config).await.unwrap();
     let locks = LockClient::builder(provider).unavailable_after(TIMEOUT).build().unwrap();
     let guard = locks.lock("k").ttl(TTL).acquire().await.unwrap();

@@ -221,8 +221,7 @@ fn line(suite: &str, case: &str, report: &CaseReport, took: Duration) -> String 
         Err(_) => ("failed".to_owned(), ""),
     };
 
-    // The report format is stable, and its label for a guarantee is `law`.
-    let codes = codes(case, "law").join(", ");
+    let codes = codes(case, "guarantee").join(", ");
     let seconds = took.as_secs_f64();
     let reruns = report.reruns.len();
     let messages: Vec<_> = report.reruns.iter().map(|message| one_line(message)).collect();
@@ -302,15 +301,15 @@ mod tests {
         let line = |report| line("mine", "n1_hint", &report, Duration::from_millis(250));
         assert_eq!(
             line(passed_after_a_rerun()),
-            "mine\tn1_hint\tlaw N1\tshown\t0.25\t\t1\tno signal in step 3\t\t7\t2\n"
+            "mine\tn1_hint\tguarantee N1\tshown\t0.25\t\t1\tno signal in step 3\t\t7\t2\n"
         );
         assert_eq!(
             line(skipped(SkipKind::Slow, "it stalled")),
-            "mine\tn1_hint\tlaw N1\tnot shown: it stalled\t0.25\tslow\t0\t\t\t0\t0\n"
+            "mine\tn1_hint\tguarantee N1\tnot shown: it stalled\t0.25\tslow\t0\t\t\t0\t0\n"
         );
         assert_eq!(
             line(CaseReport::new(Err(Box::new("two holders\n\tat step 3")))),
-            "mine\tn1_hint\tlaw N1\tfailed\t0.25\t\t0\t\ttwo holders at step 3\t0\t0\n"
+            "mine\tn1_hint\tguarantee N1\tfailed\t0.25\t\t0\t\ttwo holders at step 3\t0\t0\n"
         );
     }
 }

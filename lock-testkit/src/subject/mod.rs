@@ -122,9 +122,7 @@ impl Subject {
     /// **Without this, an optional trait that the provider forgets to expose is never tested**,
     /// because the cases for a missing capability are skipped.
     ///
-    /// [`Capability::CrossProcess`] is ignored because the suite runs in one process. A provider
-    /// may have [`Capability::List`], [`Capability::Revoke`] and [`Capability::Values`] without
-    /// declaring them, because suites written for earlier versions could not name them.
+    /// [`Capability::CrossProcess`] is ignored because the suite runs in one process.
     ///
     /// # Examples
     ///

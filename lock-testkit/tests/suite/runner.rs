@@ -23,17 +23,21 @@ fn virtual_time_rejects_a_store_on_another_clock() {
     assert!(check("mine", Pace::Real, cases::all().remove(0), store).is_ok());
 }
 
-/// The subject expects `Capability::ALL`, but its store lacks `List` and `Revoke`.
 #[test]
-fn newer_capabilities_are_expected_only_when_named() {
+fn capabilities_must_be_declared_exactly() {
     let case = case("bl38_capabilities_are_the_expected_ones");
     assert!(check("mine", Pace::Paused, case, || async { subject(None) }).is_ok());
-    let lists = || async {
-        subject(None).expects(Capability::ALL.iter().copied().chain([Capability::List]))
-    };
-    let message =
-        check("mine", Pace::Paused, case, lists).unwrap_err().downcast::<String>().unwrap();
-    assert!(message.contains("SharedLocks, List}, but the provider has"), "{message}");
+
+    for omitted in [Capability::List, Capability::Revoke, Capability::Values] {
+        let declared = lock_core::__private::CAPABILITIES.iter().copied().filter(move |one| *one != omitted);
+        let subject = move || {
+            let declared = declared.clone();
+            async { lock_testkit::Subject::new(lock_memory::MemoryProvider::new()).expects(declared) }
+        };
+        let message = check("mine", Pace::Paused, case, subject).unwrap_err();
+        let message = message.downcast::<String>().unwrap();
+        assert!(message.contains("but the provider has"), "{message}");
+    }
 }
 
 #[test]

@@ -40,8 +40,8 @@ passes! {
 
 #[test]
 fn no_optional_trait() {
-    let lacks = Capability::KNOWN.iter().map(|one| Quirk::Lacks(*one));
+    let lacks = lock_core::__private::CAPABILITIES.iter().map(|one| Quirk::Lacks(*one));
     let quirks: Vec<_> =
-        lacks.chain([Quirk::Lacks(Capability::Values), Quirk::NoBatches]).collect();
+        lacks.chain([Quirk::NoBatches]).collect();
     assert_passes("no optional trait", move || unusual::subject(&quirks));
 }

@@ -200,12 +200,3 @@ async fn lazy_provider_has_values_only_if_its_factory_declares_them() {
     let undeclared = connect("/other").await.unwrap();
     assert_rejected(undeclared.value("k").await, ErrorKind::Unsupported, "`values`");
 }
-
-/// Released programs require these lists, which would fail on a store without a newer capability.
-#[test]
-fn released_lists_of_capabilities_keep_their_contents() {
-    let all = "Fencing, FencingFloor, HandOver, Hints, Inspect, Metadata, Queue, Semaphores, \
-               ServerClock, SharedLocks";
-    assert_eq!(format!("{:?}", Capability::ALL), format!("[{all}]"));
-    assert_eq!(format!("{:?}", Capability::KNOWN), format!("[{all}, CrossProcess, List, Revoke]"));
-}

@@ -7,7 +7,7 @@
 //! A test covers the identifiers in its `/// Covers E1, B-L4.` line, and those that prefix its
 //! name, as in `e1_bl4_r31_…`. The following also count as citations, but cover nothing:
 //!
-//! * `guarantee E1` and `guarantees E1, E2 and T1`, or the same with `law`;
+//! * `guarantee E1` and `guarantees E1, E2 and T1`;
 //! * parentheses that contain only identifiers, such as `(E1, G2)`;
 //! * bug patterns and faults anywhere, and any identifier in the catalogue itself.
 
@@ -85,7 +85,7 @@ fn in_prose(line: &str) -> Vec<&str> {
             cited.extend((in_list || word.contains('-')).then_some(word));
         } else if !matches!(word, "and" | "or") {
             let noun = word.strip_suffix('s').unwrap_or(word);
-            in_list = matches!(noun, "guarantee" | "Guarantee" | "law" | "Law");
+            in_list = matches!(noun, "guarantee" | "Guarantee");
         }
     }
     cited
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn finds_citations_in_prose() {
         assert_eq!(in_prose("/// Guarantees W1, E1 and W2 hold."), ["W1", "E1", "W2"]);
-        assert_eq!(in_prose("guarantee E1, like law E2, but not S3"), ["E1", "E2"]);
+        assert_eq!(in_prose("guarantee E1, like guarantee E2, but not S3"), ["E1", "E2"]);
         assert_eq!(in_prose("// reported (W4) or (E1, W9), not (a W8)"), ["W4", "E1", "W9"]);
         assert_eq!(in_prose("the bug B-P3, the fault R-27."), ["B-P3", "R-27"]);
         assert!(in_prose("the guarantee of E9; C1 and C2; B-tree, B-; (UTF8); ()").is_empty());

@@ -32,7 +32,6 @@ const ORDERS: [(&str, &[&str]); 4] = [
             "client",
             "__client",
             "registry",
-            "recipes",
         ],
     ),
     (
@@ -75,7 +74,6 @@ const ORDERS: [(&str, &[&str]); 4] = [
             "factory",
             "register",
             "internals",
-            "guide",
         ],
     ),
 ];

@@ -210,7 +210,7 @@ fn model() -> Result<String> {
 /// Checks that the conformance suite catches plausible bugs in the Lua and the SQL.
 fn mistakes(session: &mut Session) -> Result<String> {
     let mut test = cargo("test --workspace --all-features --no-fail-fast --lib --test all");
-    test.args(["--", "--include-ignored", "mistakes::"]).envs([tiers::CI_EFFORT]);
+    test.args(["--", "--include-ignored", "planted_bugs::"]).envs([tiers::CI_EFFORT]);
     session.run(test).map(|()| String::new())
 }
 

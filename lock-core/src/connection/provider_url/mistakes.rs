@@ -72,9 +72,7 @@ pub(super) fn check_line_breaks(lines: &[&str]) -> Result<Vec<String>> {
 fn line_break_in(what: &str) -> Error {
     Error::misconfigured(format!(
         "{what} in the provider URL has a line break; remove any other text, and wrap the URL only \
-         at `?` or `&`, without indentation. Earlier versions joined the lines. To keep the locks \
-         where they are, write the joined text on one line, with `%20` for a space and `%3F` for \
-         `?`. To move them, stop all clients first"
+         at `?` or `&`, without indentation"
     ))
 }
 

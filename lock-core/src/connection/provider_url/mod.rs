@@ -100,35 +100,6 @@ impl ProviderUrl {
     pub fn path(&self) -> String {
         percent_decode_str(self.url.path()).decode_utf8_lossy().into_owned()
     }
-
-    /// Checks that the URL consists of only a scheme, for stores with nothing to configure.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) if the URL contains
-    /// anything else. The message shows the correct URL.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use lock_core::backend::ProviderUrl;
-    ///
-    /// assert!(ProviderUrl::parse("scratch://")?.require_scheme_only().is_ok());
-    /// let error = ProviderUrl::parse("scratch://host")?.require_scheme_only().unwrap_err();
-    /// assert!(error.to_string().ends_with("write `scratch://` and nothing else"));
-    /// # Ok::<(), lock_core::Error>(())
-    /// ```
-    pub fn require_scheme_only(&self) -> Result<()> {
-        let bare = format!("{}://", self.scheme());
-        let has_user = !(self.username.is_empty() && self.password.is_empty());
-        let is_bare = self.url.as_str().trim_end_matches('/') == bare.trim_end_matches('/');
-        if !has_user && is_bare && self.written().next().is_none() {
-            return self.options(&[]).map(drop);
-        }
-        Err(Error::misconfigured(format!(
-            "this store has nothing to configure; write `{bare}` and nothing else"
-        )))
-    }
 }
 
 /// Percent-decodes a URL component.
@@ -159,20 +130,5 @@ impl fmt::Display for ProviderUrl {
 impl fmt::Debug for ProviderUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ProviderUrl({self})")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn scheme_only_rejects_all_other_components() {
-        assert!(ProviderUrl::parse("map://").unwrap().require_scheme_only().is_ok());
-        for more in ["map://host", "map:///path", "map://?a=b", "map://user@host"] {
-            let error = ProviderUrl::parse(more).unwrap().require_scheme_only().unwrap_err();
-            let expected = "this store has nothing to configure; write `map://` and nothing else";
-            assert_eq!(error.to_string(), expected, "{more}");
-        }
     }
 }

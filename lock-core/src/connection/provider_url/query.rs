@@ -7,9 +7,8 @@ use crate::connection::options::{agree, tls_advice};
 use crate::error::{Error, Result};
 use crate::text::listed;
 
-/// Options that determine where a store keeps its keys. Earlier versions decoded a `+` in these as
-/// a space. If this version took it as a plus sign, the two would use different keys and both would
-/// grant the same lock.
+/// Options that determine where a store keeps its keys. Form encoders write a space as `+`, so that
+/// is ambiguous in these, and a wrong guess would put a client's locks elsewhere.
 const LOCATION_OPTIONS: [&str; 5] = ["prefix", "schema", "table", "namespace", "socket"];
 
 impl ProviderUrl {
@@ -186,7 +185,7 @@ fn read(option: &str) -> Result<(String, String)> {
     if LOCATION_OPTIONS.contains(&&*name) && value.contains('+') {
         let shown = if mistakes::is_quotable(option) { option } else { "+" };
         return Err(Error::misconfigured(format!(
-            "the option `{name}` has a `+`, which earlier versions read as a space; write `{}` \
+            "the option `{name}` has a `+`, which is ambiguous; write `{}` \
              for a plus sign, or `{}` for a space",
             shown.replace('+', "%2B"),
             shown.replace('+', "%20"),

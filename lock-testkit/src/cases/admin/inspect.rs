@@ -17,7 +17,7 @@ use crate::subject::Subject;
 use crate::tracking::handle::Handle;
 
 /// Inspecting a free key reports no holder.
-pub async fn i1_a_free_key_has_no_holder(subject: &Subject) {
+pub(crate) async fn i1_a_free_key_has_no_holder(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
     }
@@ -34,7 +34,7 @@ pub async fn i1_a_free_key_has_no_holder(subject: &Subject) {
 }
 
 /// Inspection reports the holder's identity, remaining time and token, and has no side effects.
-pub async fn i1_inspecting_reports_the_holder_and_changes_nothing(subject: &Subject) {
+pub(crate) async fn i1_inspecting_reports_the_holder_and_changes_nothing(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
     }
@@ -61,7 +61,7 @@ pub async fn i1_inspecting_reports_the_holder_and_changes_nothing(subject: &Subj
 }
 
 /// Every provider reports the current holder, whichever of them granted or released the key.
-pub async fn i1_every_provider_reports_the_current_holder(subject: &Subject) {
+pub(crate) async fn i1_every_provider_reports_the_current_holder(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
     }
@@ -94,7 +94,7 @@ pub async fn i1_every_provider_reports_the_current_holder(subject: &Subject) {
 }
 
 /// A lease expires however often it is inspected.
-pub async fn i1_inspecting_does_not_keep_a_lease_alive(subject: &Subject) {
+pub(crate) async fn i1_inspecting_does_not_keep_a_lease_alive(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
     }
@@ -121,7 +121,7 @@ pub async fn i1_inspecting_does_not_keep_a_lease_alive(subject: &Subject) {
 ///
 /// While an acquisition is in flight its token may still increase, but it is already greater than
 /// every earlier holder's. Once the acquisition returns, the token is fixed.
-pub async fn i1_what_is_reported_together_is_of_one_holder(subject: &Subject) {
+pub(crate) async fn i1_what_is_reported_together_is_of_one_holder(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
     }
@@ -184,7 +184,7 @@ pub async fn i1_what_is_reported_together_is_of_one_holder(subject: &Subject) {
 }
 
 /// If a store reports the number of waiters, it counts exactly those still in the queue.
-pub async fn i1_inspecting_counts_the_claims_that_wait(subject: &Subject) {
+pub(crate) async fn i1_inspecting_counts_the_claims_that_wait(subject: &Subject) {
     if subject.lacks(Capability::Inspect) || subject.lacks(Capability::Queue) {
         return;
     }
@@ -231,7 +231,7 @@ fn claim_labelled_with_owner(subject: &Subject, key: &LockKey) -> Claim {
 
 /// Metadata round-trips unchanged, whether it is empty, text, arbitrary bytes or of the maximum
 /// length. It also does in every mode, and in a listing.
-pub async fn i1_bl5_metadata_comes_back_byte_for_byte(subject: &Subject) {
+pub(crate) async fn i1_bl5_metadata_comes_back_byte_for_byte(subject: &Subject) {
     if subject.lacks(Capability::Metadata) || subject.lacks(Capability::Inspect) {
         return;
     }
@@ -306,7 +306,7 @@ async fn expect_metadata_in(subject: &Subject, mode: Mode, payloads: impl Iterat
 }
 
 /// The formatted output of a provider, lock, guard or holder never contains the owner token.
-pub async fn i1_the_owner_token_is_never_shown(subject: &Subject) {
+pub(crate) async fn i1_the_owner_token_is_never_shown(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let guard = client.lock(&key).acquire().await.unwrap();
@@ -333,7 +333,7 @@ pub async fn i1_the_owner_token_is_never_shown(subject: &Subject) {
 }
 
 /// A provider that cannot inspect returns an error rather than claiming that the key is free.
-pub async fn w3_bl38_inspect_is_refused_where_it_is_missing(subject: &Subject) {
+pub(crate) async fn w3_bl38_inspect_is_refused_where_it_is_missing(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     if subject.has(Capability::Inspect) {
@@ -345,7 +345,7 @@ pub async fn w3_bl38_inspect_is_refused_where_it_is_missing(subject: &Subject) {
 
 /// Both the client and the provider reject a mode that the provider does not declare, and nothing
 /// is granted.
-pub async fn w3_bl38_modes_are_refused_where_they_are_missing(subject: &Subject) {
+pub(crate) async fn w3_bl38_modes_are_refused_where_they_are_missing(subject: &Subject) {
     let permit = Mode::Permit { of: Limit::new(2).unwrap() };
     let missing = [(Capability::SharedLocks, Mode::Shared), (Capability::Semaphores, permit)];
     let missing: Vec<_> =
@@ -380,7 +380,7 @@ pub async fn w3_bl38_modes_are_refused_where_they_are_missing(subject: &Subject)
 }
 
 /// A provider that cannot store metadata rejects it rather than silently dropping it.
-pub async fn w3_bl38_metadata_is_refused_where_it_is_missing(subject: &Subject) {
+pub(crate) async fn w3_bl38_metadata_is_refused_where_it_is_missing(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let result = client.lock(subject.key("k")).metadata("note").try_acquire().await;
     if subject.has(Capability::Metadata) {
@@ -407,8 +407,8 @@ fn assert_unsupported(error: &Error, missing: &str) {
 
 /// Required capabilities are checked at startup, and the error names the provider and the
 /// capability.
-pub async fn w3_bl38_a_missing_capability_is_named_at_start_up(subject: &Subject) {
-    for capability in Capability::KNOWN.iter().copied() {
+pub(crate) async fn w3_bl38_a_missing_capability_is_named_at_start_up(subject: &Subject) {
+    for capability in lock_core::__private::CAPABILITIES.iter().copied() {
         let built = subject.client_builder().require([capability]).build();
         if subject.has(capability) {
             built.unwrap();
@@ -426,16 +426,10 @@ pub async fn w3_bl38_a_missing_capability_is_named_at_start_up(subject: &Subject
 
 /// The provider has exactly the capabilities that its author declared, since a forgotten optional
 /// trait would otherwise go untested.
-pub async fn bl38_capabilities_are_the_expected_ones(subject: &Subject) {
+pub(crate) async fn bl38_capabilities_are_the_expected_ones(subject: &Subject) {
     if let Some(expected) = subject.expected() {
-        // Suites written before these capabilities existed must keep passing.
-        let is_new = |one: Capability| {
-            matches!(one, Capability::List | Capability::Revoke | Capability::Values)
-        };
-        let shown = |one: &Capability| {
-            *one != Capability::CrossProcess && (expected.has(*one) || !is_new(*one))
-        };
-        let has: Capabilities = subject.capabilities().iter().filter(shown).collect();
+        let is_compared = |one: &Capability| *one != Capability::CrossProcess;
+        let has: Capabilities = subject.capabilities().iter().filter(is_compared).collect();
         assert!(
             has == expected,
             "bug B-L38: `Subject::expects` declares {expected:?}, but the provider has {has:?}"
@@ -444,7 +438,7 @@ pub async fn bl38_capabilities_are_the_expected_ones(subject: &Subject) {
 }
 
 /// A provider's capabilities are the same for every claim and do not change with use.
-pub async fn bl38_capabilities_never_change(subject: &Subject) {
+pub(crate) async fn bl38_capabilities_never_change(subject: &Subject) {
     let before = subject.capabilities();
     let is_for_tickets = subject.provider().info().hands_over_tickets_only();
     let key = subject.key("k");
@@ -483,7 +477,7 @@ pub async fn bl38_capabilities_never_change(subject: &Subject) {
 
 /// Inspecting an expired lease does not grant the key to a waiter. Only an attempt or the store
 /// itself may do that.
-pub async fn i1_m3_inspecting_an_ended_lease_grants_nothing(subject: &Subject) {
+pub(crate) async fn i1_m3_inspecting_an_ended_lease_grants_nothing(subject: &Subject) {
     if subject.lacks(Capability::Inspect) || subject.lacks(Capability::Queue) {
         return;
     }

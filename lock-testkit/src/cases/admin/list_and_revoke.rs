@@ -30,7 +30,7 @@ async fn list(subject: &Subject, prefix: &str) -> BTreeMap<String, Vec<OwnerFing
 }
 
 /// A listing contains exactly the held keys and their holders, in every mode.
-pub async fn i2_a_listing_has_every_key_that_is_held(subject: &Subject) {
+pub(crate) async fn i2_a_listing_has_every_key_that_is_held(subject: &Subject) {
     if subject.lacks(Capability::List) {
         return;
     }
@@ -73,7 +73,7 @@ pub async fn i2_a_listing_has_every_key_that_is_held(subject: &Subject) {
 }
 
 /// The prefix is compared byte by byte and never treated as a pattern.
-pub async fn i2_k1_a_listing_compares_beginnings_byte_by_byte(subject: &Subject) {
+pub(crate) async fn i2_k1_a_listing_compares_beginnings_byte_by_byte(subject: &Subject) {
     if subject.lacks(Capability::List) {
         return;
     }
@@ -109,7 +109,7 @@ pub async fn i2_k1_a_listing_compares_beginnings_byte_by_byte(subject: &Subject)
 }
 
 /// An expired lease is not listed.
-pub async fn i2_t1_a_listing_leaves_out_what_has_ended(subject: &Subject) {
+pub(crate) async fn i2_t1_a_listing_leaves_out_what_has_ended(subject: &Subject) {
     if subject.lacks(Capability::List) {
         return;
     }
@@ -138,7 +138,7 @@ fn lookalikes(token: FencingToken) -> impl Iterator<Item = FencingToken> {
 }
 
 /// Revoking ends only the grant with the given token, never an earlier or later holder's.
-pub async fn a1_a_revocation_ends_the_grant_with_its_token_alone(subject: &Subject) {
+pub(crate) async fn a1_a_revocation_ends_the_grant_with_its_token_alone(subject: &Subject) {
     if subject.lacks(Capability::Revoke) {
         return;
     }
@@ -201,7 +201,7 @@ pub async fn a1_a_revocation_ends_the_grant_with_its_token_alone(subject: &Subje
 }
 
 /// A request that the revoked holder still had in flight cannot reacquire the key.
-pub async fn a1_u1_a_revoked_owner_can_never_acquire(subject: &Subject) {
+pub(crate) async fn a1_u1_a_revoked_owner_can_never_acquire(subject: &Subject) {
     if subject.lacks(Capability::Revoke) {
         return;
     }
@@ -217,7 +217,7 @@ pub async fn a1_u1_a_revoked_owner_can_never_acquire(subject: &Subject) {
 }
 
 /// Revoking one reader or permit does not affect the others.
-pub async fn a1_m2_a_revocation_leaves_other_holders_alone(subject: &Subject) {
+pub(crate) async fn a1_m2_a_revocation_leaves_other_holders_alone(subject: &Subject) {
     if subject.lacks(Capability::Revoke) {
         return;
     }
@@ -246,7 +246,7 @@ pub async fn a1_m2_a_revocation_leaves_other_holders_alone(subject: &Subject) {
 }
 
 /// A revoked key goes immediately to the head of the queue.
-pub async fn a1_m3_a_revoked_key_goes_to_the_head_of_the_queue(subject: &Subject) {
+pub(crate) async fn a1_m3_a_revoked_key_goes_to_the_head_of_the_queue(subject: &Subject) {
     if subject.lacks(Capability::Revoke) || subject.lacks(Capability::Queue) {
         return;
     }
@@ -264,7 +264,7 @@ pub async fn a1_m3_a_revoked_key_goes_to_the_head_of_the_queue(subject: &Subject
 }
 
 /// A holder detects the revocation at its next renewal.
-pub async fn a1_g2_a_revoked_holder_learns_of_its_loss(subject: &Subject) {
+pub(crate) async fn a1_g2_a_revoked_holder_learns_of_its_loss(subject: &Subject) {
     if subject.lacks(Capability::Revoke) {
         return;
     }
@@ -294,7 +294,7 @@ pub async fn a1_g2_a_revoked_holder_learns_of_its_loss(subject: &Subject) {
 
 /// A revocation that races with the holder's release and the next acquisition never hits the
 /// successor.
-pub async fn a1_e3_a_late_revocation_never_hits_a_successor(subject: &Subject) {
+pub(crate) async fn a1_e3_a_late_revocation_never_hits_a_successor(subject: &Subject) {
     if subject.lacks(Capability::Revoke) {
         return;
     }
@@ -320,7 +320,7 @@ pub async fn a1_e3_a_late_revocation_never_hits_a_successor(subject: &Subject) {
 }
 
 /// A provider that cannot list or revoke returns `Unsupported`.
-pub async fn w3_bl38_listing_and_revoking_are_refused_where_they_are_missing(subject: &Subject) {
+pub(crate) async fn w3_bl38_listing_and_revoking_are_refused_where_they_are_missing(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let token = FencingToken::new(1).unwrap();

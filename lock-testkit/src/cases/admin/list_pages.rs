@@ -30,7 +30,7 @@ type Locks = BTreeMap<String, Vec<Handle>>;
 /// or if most pages have no held key.
 ///
 /// Unless time is exact, the case only adds keys until they fill three pages.
-pub async fn i2_a_listing_of_many_pages_is_complete(subject: &Subject) {
+pub(crate) async fn i2_a_listing_of_many_pages_is_complete(subject: &Subject) {
     if subject.lacks_optional(Capability::List) {
         return;
     }

@@ -5,7 +5,7 @@ use crate::subject::Subject;
 /// Two providers on one store report the same store id, or at least share an alias.
 ///
 /// Ids are optional, so the case is skipped if either provider reports none.
-pub async fn q1_providers_of_one_store_report_the_same_id(subject: &Subject) {
+pub(crate) async fn q1_providers_of_one_store_report_the_same_id(subject: &Subject) {
     let Some(another) = subject.require_another() else { return };
     let first = subject.provider().info();
     let second = another.info();

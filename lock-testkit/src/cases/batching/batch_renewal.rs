@@ -117,7 +117,7 @@ async fn expect_responses(subject: &Subject, all: &[Expected]) {
 }
 
 /// A full batch mixes holders in every mode with claims that were released or never granted.
-pub async fn t3_each_claim_of_a_batch_has_its_own_answer(subject: &Subject) {
+pub(crate) async fn t3_each_claim_of_a_batch_has_its_own_answer(subject: &Subject) {
     if lacks_batches(subject) {
         return;
     }
@@ -145,7 +145,7 @@ pub async fn t3_each_claim_of_a_batch_has_its_own_answer(subject: &Subject) {
 }
 
 /// A single batch extends one lease and shortens another, in every mode.
-pub async fn t3_t2_each_lease_of_a_batch_gets_its_own_ttl(subject: &Subject) {
+pub(crate) async fn t3_t2_each_lease_of_a_batch_gets_its_own_ttl(subject: &Subject) {
     if lacks_batches(subject) {
         return;
     }
@@ -183,7 +183,7 @@ pub async fn t3_t2_each_lease_of_a_batch_gets_its_own_ttl(subject: &Subject) {
 
 /// A batch renews nothing for a non-owner, for the holder in a different mode, or for the holder of
 /// a different key.
-pub async fn t3_e3_m4_a_batch_renews_only_for_the_holder(subject: &Subject) {
+pub(crate) async fn t3_e3_m4_a_batch_renews_only_for_the_holder(subject: &Subject) {
     if lacks_batches(subject) {
         return;
     }
@@ -208,7 +208,7 @@ pub async fn t3_e3_m4_a_batch_renews_only_for_the_holder(subject: &Subject) {
 
 /// Holders of the same key can be renewed together, without affecting a holder that is not in the
 /// batch.
-pub async fn t3_m2_holders_of_one_key_can_share_a_batch(subject: &Subject) {
+pub(crate) async fn t3_m2_holders_of_one_key_can_share_a_batch(subject: &Subject) {
     if lacks_batches(subject) || subject.lacks(lock_core::Capability::SharedLocks) {
         return;
     }
@@ -228,7 +228,7 @@ pub async fn t3_m2_holders_of_one_key_can_share_a_batch(subject: &Subject) {
 
 /// Duplicates of a batch that arrive after it committed neither accumulate time nor revive a
 /// released or expired lease.
-pub async fn t3_t2_a_repeated_batch_adds_nothing_and_brings_nothing_back(subject: &Subject) {
+pub(crate) async fn t3_t2_a_repeated_batch_adds_nothing_and_brings_nothing_back(subject: &Subject) {
     if lacks_batches(subject) {
         return;
     }
@@ -256,7 +256,7 @@ pub async fn t3_t2_a_repeated_batch_adds_nothing_and_brings_nothing_back(subject
 }
 
 /// The key ends up free, whichever request arrives first.
-pub async fn t3_bw5_a_batch_that_races_a_release_changes_nothing(subject: &Subject) {
+pub(crate) async fn t3_bw5_a_batch_that_races_a_release_changes_nothing(subject: &Subject) {
     if lacks_batches(subject) {
         return;
     }
@@ -272,7 +272,7 @@ pub async fn t3_bw5_a_batch_that_races_a_release_changes_nothing(subject: &Subje
 
 /// When a client renews many locks in the background and loses one, that guard reports the loss and
 /// the others outlive their TTL.
-pub async fn t3_g2_one_loss_among_many_renewed_locks_is_reported(subject: &Subject) {
+pub(crate) async fn t3_g2_one_loss_among_many_renewed_locks_is_reported(subject: &Subject) {
     if lacks_batches(subject) {
         return;
     }

@@ -107,7 +107,7 @@ enum Member {
 
 /// A full batch mixes acquisitions of new, released and held keys with releases by holders and
 /// strangers. Each result must match what then is in the store.
-pub async fn t4_e1_e3_f1_each_operation_of_a_batch_has_its_own_result(subject: &Subject) {
+pub(crate) async fn t4_e1_e3_f1_each_operation_of_a_batch_has_its_own_result(subject: &Subject) {
     if lacks_coalescing(subject) {
         return;
     }
@@ -167,7 +167,7 @@ pub async fn t4_e1_e3_f1_each_operation_of_a_batch_has_its_own_result(subject: &
 }
 
 /// Each grant gets its own TTL and metadata, and a copy of the batch shortens no renewed lease.
-pub async fn t4_t1_each_grant_of_a_batch_gets_its_own_lease(subject: &Subject) {
+pub(crate) async fn t4_t1_each_grant_of_a_batch_gets_its_own_lease(subject: &Subject) {
     if lacks_coalescing(subject) {
         return;
     }
@@ -210,7 +210,7 @@ pub async fn t4_t1_each_grant_of_a_batch_gets_its_own_lease(subject: &Subject) {
 }
 
 /// A copy of a batch that arrives after its commit issues no new token and frees no later holder.
-pub async fn t4_e2_e3_a_repeated_batch_changes_nothing(subject: &Subject) {
+pub(crate) async fn t4_e2_e3_a_repeated_batch_changes_nothing(subject: &Subject) {
     if lacks_coalescing(subject) {
         return;
     }
@@ -233,7 +233,7 @@ pub async fn t4_e2_e3_a_repeated_batch_changes_nothing(subject: &Subject) {
 }
 
 /// A batch that arrives after one of its members was undone grants only the others.
-pub async fn t4_u1_a_late_batch_does_not_grant_an_undone_member(subject: &Subject) {
+pub(crate) async fn t4_u1_a_late_batch_does_not_grant_an_undone_member(subject: &Subject) {
     if lacks_coalescing(subject) || subject.is_too_slow_for_tombstones() {
         return;
     }
@@ -255,7 +255,7 @@ pub async fn t4_u1_a_late_batch_does_not_grant_an_undone_member(subject: &Subjec
 }
 
 /// Operations on one key behave as if they ran in order. The store may skip all but the first.
-pub async fn t4_e1_a_key_can_appear_twice_in_a_batch(subject: &Subject) {
+pub(crate) async fn t4_e1_a_key_can_appear_twice_in_a_batch(subject: &Subject) {
     if lacks_coalescing(subject) {
         return;
     }
@@ -311,7 +311,7 @@ pub async fn t4_e1_a_key_can_appear_twice_in_a_batch(subject: &Subject) {
 }
 
 /// A release in a batch either serves the queue or is skipped, and no acquisition jumps the queue.
-pub async fn t4_m3_a_batch_respects_the_queue(subject: &Subject) {
+pub(crate) async fn t4_m3_a_batch_respects_the_queue(subject: &Subject) {
     if lacks_coalescing(subject) || subject.lacks(Capability::Queue) {
         return;
     }

@@ -26,7 +26,7 @@ fn lacks(subject: &Subject, capability: Capability) -> bool {
 }
 
 /// A batch that takes its tokens from the clock must not use one for a key that is ahead of it.
-pub async fn t4_f1_a_batch_grants_above_a_raised_token(subject: &Subject) {
+pub(crate) async fn t4_f1_a_batch_grants_above_a_raised_token(subject: &Subject) {
     if lacks(subject, Capability::FencingFloor) {
         return;
     }
@@ -43,7 +43,7 @@ pub async fn t4_f1_a_batch_grants_above_a_raised_token(subject: &Subject) {
 }
 
 /// Confirming the release would hide the loss of the lock from its holder.
-pub async fn t4_t1_a_batch_skips_the_release_of_an_expired_lease(subject: &Subject) {
+pub(crate) async fn t4_t1_a_batch_skips_the_release_of_an_expired_lease(subject: &Subject) {
     if lacks_coalescing(subject) {
         return;
     }
@@ -55,7 +55,7 @@ pub async fn t4_t1_a_batch_skips_the_release_of_an_expired_lease(subject: &Subje
 }
 
 /// A key is held for as long as any of its readers' leases lasts.
-pub async fn t4_m2_a_batch_sees_a_reader_behind_an_expired_one(subject: &Subject) {
+pub(crate) async fn t4_m2_a_batch_sees_a_reader_behind_an_expired_one(subject: &Subject) {
     if lacks(subject, Capability::SharedLocks) {
         return;
     }
@@ -72,7 +72,7 @@ pub async fn t4_m2_a_batch_sees_a_reader_behind_an_expired_one(subject: &Subject
 }
 
 /// Nothing has granted the key to the head of the queue yet, since no request saw the expiry.
-pub async fn t4_m3_a_batch_leaves_an_expired_key_to_the_queue(subject: &Subject) {
+pub(crate) async fn t4_m3_a_batch_leaves_an_expired_key_to_the_queue(subject: &Subject) {
     if lacks(subject, Capability::Queue) {
         return;
     }

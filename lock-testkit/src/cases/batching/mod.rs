@@ -1,6 +1,6 @@
 //! Many operations in one request (T3, T4).
 
-pub mod batch_renewal;
-pub mod coalescing;
-pub mod coalescing_client;
-pub mod coalescing_used_keys;
+pub(crate) mod batch_renewal;
+pub(crate) mod coalescing;
+pub(crate) mod coalescing_client;
+pub(crate) mod coalescing_used_keys;

@@ -111,7 +111,7 @@ fn needs_another_round(subject: &Subject, round: usize, began: Moment) -> bool {
 
 /// An acquisition that fails with `NotApplied` after its connection is cut has not taken effect and
 /// never will.
-pub async fn w3_r14_a_cut_attempt_reports_truly_what_it_did(subject: &Subject) {
+pub(crate) async fn w3_r14_a_cut_attempt_reports_truly_what_it_did(subject: &Subject) {
     if subject.cut().is_none() {
         return;
     }
@@ -152,7 +152,7 @@ pub async fn w3_r14_a_cut_attempt_reports_truly_what_it_did(subject: &Subject) {
 
 /// A renewal, release or hand-over that fails with `NotApplied` after its connection is cut has
 /// changed nothing.
-pub async fn w3_r14_other_cut_requests_report_truly_what_they_did(subject: &Subject) {
+pub(crate) async fn w3_r14_other_cut_requests_report_truly_what_they_did(subject: &Subject) {
     if subject.cut().is_none() {
         return;
     }
@@ -260,7 +260,7 @@ async fn cut_hand_over(subject: &Subject, round: usize) {
 }
 
 /// A provider recovers every time its connections are cut, and its locks stay held.
-pub async fn t1_w3_r14_a_provider_works_again_after_a_cut(subject: &Subject) {
+pub(crate) async fn t1_w3_r14_a_provider_works_again_after_a_cut(subject: &Subject) {
     let Some(cut) = subject.cut() else { return };
     let mut held = Vec::new();
     for mode in subject.modes() {
@@ -294,7 +294,7 @@ pub async fn t1_w3_r14_a_provider_works_again_after_a_cut(subject: &Subject) {
 
 /// A subscription whose connection is cut either closes or reports the release, and a new
 /// subscription reports it.
-pub async fn n1_r41_a_waiter_hears_again_after_a_cut(subject: &Subject) {
+pub(crate) async fn n1_r41_a_waiter_hears_again_after_a_cut(subject: &Subject) {
     if subject.lacks(Capability::Hints) {
         return;
     }
@@ -339,7 +339,7 @@ pub async fn n1_r41_a_waiter_hears_again_after_a_cut(subject: &Subject) {
 }
 
 /// A waiter that resubscribes and rejoins the queue after a cut is granted the key and notified.
-pub async fn m3_r14_a_waiter_that_queues_again_after_a_cut_is_served(subject: &Subject) {
+pub(crate) async fn m3_r14_a_waiter_that_queues_again_after_a_cut_is_served(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -384,7 +384,7 @@ async fn queue(subject: &Subject, waiter: &Handle) -> Subscription {
 
 /// Clients keep working while their connections are cut repeatedly. Holds never overlap, and
 /// fencing tokens increase.
-pub async fn e1_f1_r14_holds_never_overlap_while_connections_are_cut(subject: &Subject) {
+pub(crate) async fn e1_f1_r14_holds_never_overlap_while_connections_are_cut(subject: &Subject) {
     let Some(cut) = subject.cut() else { return };
     let key = subject.key("k");
     let history = Arc::new(History::new());
@@ -433,7 +433,7 @@ pub async fn e1_f1_r14_holds_never_overlap_while_connections_are_cut(subject: &S
 
 /// No request takes effect late enough for its undo's tombstone to have expired, even if the driver
 /// resends it.
-pub async fn u1_r14_a_cut_request_does_not_outlive_its_tombstone(subject: &Subject) {
+pub(crate) async fn u1_r14_a_cut_request_does_not_outlive_its_tombstone(subject: &Subject) {
     if subject.cut().is_none() || subject.takes_minutes() {
         return;
     }

@@ -8,7 +8,7 @@ use crate::subject::Subject;
 
 /// Fencing tokens keep increasing after the store loses its data, because the resource they protect
 /// still exists.
-pub async fn f1_r5_tokens_grow_after_the_store_has_lost_its_data(subject: &Subject) {
+pub(crate) async fn f1_r5_tokens_grow_after_the_store_has_lost_its_data(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
     }
@@ -38,7 +38,7 @@ pub async fn f1_r5_tokens_grow_after_the_store_has_lost_its_data(subject: &Subje
 }
 
 /// After data loss, the holder's next request reports the loss and does not recreate the lease.
-pub async fn t2_r5_a_lease_that_the_store_has_lost_is_not_brought_back(subject: &Subject) {
+pub(crate) async fn t2_r5_a_lease_that_the_store_has_lost_is_not_brought_back(subject: &Subject) {
     let Some(lose_data) = subject.lose_data() else { return };
     for mode in subject.modes() {
         let key = subject.key(&format!("{mode}"));
@@ -62,7 +62,7 @@ pub async fn t2_r5_a_lease_that_the_store_has_lost_is_not_brought_back(subject: 
 }
 
 /// After data loss, a guard reports the loss at its next renewal.
-pub async fn g2_r5_a_guard_learns_that_the_store_has_lost_its_data(subject: &Subject) {
+pub(crate) async fn g2_r5_a_guard_learns_that_the_store_has_lost_its_data(subject: &Subject) {
     let Some(lose_data) = subject.lose_data() else { return };
     let client = subject.client();
     let key = subject.key("k");
@@ -86,7 +86,7 @@ pub async fn g2_r5_a_guard_learns_that_the_store_has_lost_its_data(subject: &Sub
 }
 
 /// A waiter acquires the lock even if the store loses its data, queue and subscriptions.
-pub async fn n1_r5_a_waiter_is_served_after_the_store_has_lost_its_data(subject: &Subject) {
+pub(crate) async fn n1_r5_a_waiter_is_served_after_the_store_has_lost_its_data(subject: &Subject) {
     let Some(lose_data) = subject.lose_data() else { return };
     let client = subject.client();
     let key = subject.key("k");

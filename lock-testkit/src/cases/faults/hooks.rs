@@ -9,7 +9,7 @@ use crate::cases::support::grant;
 use crate::subject::Subject;
 
 /// The second provider shares its keys with the first.
-pub async fn another_has_the_same_keys(subject: &Subject) {
+pub(crate) async fn another_has_the_same_keys(subject: &Subject) {
     let Some(another) = subject.require_another() else { return };
     let key = subject.key("k");
     let claim = || subject.claim(&key, subject.long());
@@ -24,7 +24,7 @@ pub async fn another_has_the_same_keys(subject: &Subject) {
 }
 
 /// `expire_with` expires the lease before it returns.
-pub async fn expire_with_ends_a_lease(subject: &Subject) {
+pub(crate) async fn expire_with_ends_a_lease(subject: &Subject) {
     if !subject.can_expire() {
         return subject.unsupported("it needs `Subject::expire_with`");
     }
@@ -39,7 +39,7 @@ pub async fn expire_with_ends_a_lease(subject: &Subject) {
 }
 
 /// `lose_data_with` makes the store forget who holds a key.
-pub async fn lose_data_with_frees_all_keys(subject: &Subject) {
+pub(crate) async fn lose_data_with_frees_all_keys(subject: &Subject) {
     let Some(lose_data) = subject.lose_data() else { return };
     let key = subject.key("k");
     grant(&subject.lock(&key, subject.long())).await;

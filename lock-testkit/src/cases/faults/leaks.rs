@@ -12,7 +12,7 @@ use crate::tracking::handle::Handle;
 
 /// A request that is cancelled while blocked in the store leaks no connection and has no effect
 /// after its undo.
-pub async fn u1_a_request_dropped_while_it_hangs_is_undone(subject: &Subject) {
+pub(crate) async fn u1_a_request_dropped_while_it_hangs_is_undone(subject: &Subject) {
     let Some(stall) = subject.stall() else { return };
     let key = subject.key("k");
     let before = idle_count(subject).await;
@@ -91,7 +91,7 @@ async fn assert_count_returns_to(subject: &Subject, before: usize, after: &str) 
 }
 
 /// Requests, subscriptions and waiters free all their resources when they finish.
-pub async fn n1_g5_bp4_nothing_stays_in_use_when_all_has_ended(subject: &Subject) {
+pub(crate) async fn n1_g5_bp4_nothing_stays_in_use_when_all_has_ended(subject: &Subject) {
     if subject.count().is_none() {
         return;
     }

@@ -1,7 +1,7 @@
 //! Cases that disrupt the store through the subject's hooks.
 
-pub mod connections;
-pub mod data_loss;
-pub mod hooks;
-pub mod leaks;
-pub mod outages;
+pub(crate) mod connections;
+pub(crate) mod data_loss;
+pub(crate) mod hooks;
+pub(crate) mod leaks;
+pub(crate) mod outages;

@@ -9,7 +9,7 @@ use crate::subject::Subject;
 
 /// A request to an unresponsive store fails with `Unavailable` within the client's timeout, and any
 /// effect it had is undone when the store recovers.
-pub async fn w3_r10_a_request_to_a_silent_store_ends_in_time(subject: &Subject) {
+pub(crate) async fn w3_r10_a_request_to_a_silent_store_ends_in_time(subject: &Subject) {
     let Some(mute) = subject.mute() else { return };
     let timeout = subject.units(2);
     let client = subject.client_builder().request_timeout(timeout).build().unwrap();
@@ -42,7 +42,7 @@ pub async fn w3_r10_a_request_to_a_silent_store_ends_in_time(subject: &Subject) 
 
 /// A lock survives the store being unresponsive for part of its TTL, and waiters get the key
 /// afterwards.
-pub async fn g3_r10_a_lock_survives_a_short_silence(subject: &Subject) {
+pub(crate) async fn g3_r10_a_lock_survives_a_short_silence(subject: &Subject) {
     let Some(mute) = subject.mute() else { return };
     let timeout = subject.units(1);
     let client = subject.client_builder().request_timeout(timeout).build().unwrap();
@@ -69,7 +69,7 @@ pub async fn g3_r10_a_lock_survives_a_short_silence(subject: &Subject) {
 
 /// While a store is down, every operation fails with `Unavailable` in bounded time. Its locks are
 /// still valid when it comes back.
-pub async fn w3_bl40_a_store_that_is_down_is_unavailable(subject: &Subject) {
+pub(crate) async fn w3_bl40_a_store_that_is_down_is_unavailable(subject: &Subject) {
     let Some(refuse) = subject.refuse() else { return };
     let client = subject.client_builder().unavailable_after(subject.units(2)).build().unwrap();
     let key = subject.key("k");
@@ -108,7 +108,7 @@ pub async fn w3_bl40_a_store_that_is_down_is_unavailable(subject: &Subject) {
 
 /// A user without permissions is denied immediately, and requests work again once the permissions
 /// are restored.
-pub async fn w3_bl19_r30_a_user_without_permissions_is_denied(subject: &Subject) {
+pub(crate) async fn w3_bl19_r30_a_user_without_permissions_is_denied(subject: &Subject) {
     let Some(deny) = subject.deny() else { return };
     let client = subject.client();
     let key = subject.key("k");
@@ -136,7 +136,7 @@ pub async fn w3_bl19_r30_a_user_without_permissions_is_denied(subject: &Subject)
 }
 
 /// Requests that are blocked on one key do not hold up other keys.
-pub async fn w2_other_keys_are_served_while_one_hangs(subject: &Subject) {
+pub(crate) async fn w2_other_keys_are_served_while_one_hangs(subject: &Subject) {
     let Some(stall) = subject.stall() else { return };
     let stalled = subject.key("stalled");
     stall.turn_on_for(&stalled).await;

@@ -1,4 +1,4 @@
 //! Fenced values (V).
 
-pub mod value_lifetime;
-pub mod values;
+pub(crate) mod value_lifetime;
+pub(crate) mod values;

@@ -14,7 +14,7 @@ use crate::subject::Subject;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A value survives the release, undo, expiry and revocation of its lock.
-pub async fn v3_a_value_outlives_its_lock(subject: &Subject) {
+pub(crate) async fn v3_a_value_outlives_its_lock(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
@@ -45,7 +45,7 @@ pub async fn v3_a_value_outlives_its_lock(subject: &Subject) {
 
 /// A value with the longest TTL survives the cleanup of idle keys, which other keys may trigger. In
 /// virtual time, the key is idle for two days first.
-pub async fn v3_a_value_outlives_the_cleanup_of_its_key(subject: &Subject) {
+pub(crate) async fn v3_a_value_outlives_the_cleanup_of_its_key(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
@@ -74,7 +74,7 @@ pub async fn v3_a_value_outlives_the_cleanup_of_its_key(subject: &Subject) {
 }
 
 /// A value does not make any key held or listed, and writing it does not affect a holder.
-pub async fn v3_i1_i2_a_value_is_not_a_lock(subject: &Subject) {
+pub(crate) async fn v3_i1_i2_a_value_is_not_a_lock(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
@@ -117,7 +117,7 @@ pub async fn v3_i1_i2_a_value_is_not_a_lock(subject: &Subject) {
 }
 
 /// A value lasts for its TTL, and is then absent for both reads and swaps.
-pub async fn v3_a_value_expires_after_its_ttl(subject: &Subject) {
+pub(crate) async fn v3_a_value_expires_after_its_ttl(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
@@ -144,7 +144,7 @@ pub async fn v3_a_value_expires_after_its_ttl(subject: &Subject) {
 
 /// Each write replaces the TTL, with a longer or a shorter one. The provider's limits for leases do
 /// not apply.
-pub async fn v3_each_write_sets_the_ttl(subject: &Subject) {
+pub(crate) async fn v3_each_write_sets_the_ttl(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
@@ -171,7 +171,7 @@ pub async fn v3_each_write_sets_the_ttl(subject: &Subject) {
 
 /// If a read reports the store's time, that is the current wall-clock time, with or without a
 /// value.
-pub async fn v3_a_read_reports_the_wall_clock_time_or_none(subject: &Subject) {
+pub(crate) async fn v3_a_read_reports_the_wall_clock_time_or_none(subject: &Subject) {
     // Far more than a synchronized clock is off, and less than any time zone.
     const TOLERANCE: Duration = Duration::from_secs(10 * 60);
 
@@ -204,7 +204,7 @@ pub async fn v3_a_read_reports_the_wall_clock_time_or_none(subject: &Subject) {
 
 /// The contents of a value appear neither in the provider's `Debug` output nor in the errors that
 /// the subject's hooks can cause.
-pub async fn v3_contents_are_never_shown(subject: &Subject) {
+pub(crate) async fn v3_contents_are_never_shown(subject: &Subject) {
     // The contents as text, as a list of numbers, in hexadecimal and in base64.
     const SHOWN: [&str; 4] = ["sesame", "115, 101, 115, 97", "736573616d65", "c2VzYW1l"];
 

@@ -26,7 +26,7 @@ pub(in crate::cases) fn value(token: u64, nonce: u64) -> FencedValue {
 
 /// A swap succeeds only if both parts of the expected version match. The order of tokens is the
 /// client's concern.
-pub async fn v1_a_swap_needs_the_stored_version(subject: &Subject) {
+pub(crate) async fn v1_a_swap_needs_the_stored_version(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
@@ -50,7 +50,7 @@ pub async fn v1_a_swap_needs_the_stored_version(subject: &Subject) {
 }
 
 /// A write that is sent again succeeds for as long as its version is stored, and no longer.
-pub async fn v1_a_repeated_swap_is_recognized_by_its_version(subject: &Subject) {
+pub(crate) async fn v1_a_repeated_swap_is_recognized_by_its_version(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
@@ -76,7 +76,7 @@ pub async fn v1_a_repeated_swap_is_recognized_by_its_version(subject: &Subject) 
 }
 
 /// Versions are stored and compared exactly, not as signed, 32-bit or floating-point numbers.
-pub async fn v1_versions_keep_every_bit(subject: &Subject) {
+pub(crate) async fn v1_versions_keep_every_bit(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
@@ -101,7 +101,7 @@ pub async fn v1_versions_keep_every_bit(subject: &Subject) {
 
 /// Contents are opaque bytes, from none at all up to the maximum length, whether they are
 /// a key's first value or replace one.
-pub async fn v1_any_bytes_round_trip(subject: &Subject) {
+pub(crate) async fn v1_any_bytes_round_trip(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
@@ -123,7 +123,7 @@ pub async fn v1_any_bytes_round_trip(subject: &Subject) {
 
 /// Keys that differ by a single byte have separate values, even if they are awkward or as long as
 /// possible. If the subject has a neighbour, so does the same key there.
-pub async fn v1_k1_every_key_has_its_own_value(subject: &Subject) {
+pub(crate) async fn v1_k1_every_key_has_its_own_value(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
@@ -154,7 +154,7 @@ pub async fn v1_k1_every_key_has_its_own_value(subject: &Subject) {
 
 /// Exactly one of several concurrent swaps succeeds, whether the value is absent, present or
 /// expired.
-pub async fn v1_one_of_many_racing_swaps_wins(subject: &Subject) {
+pub(crate) async fn v1_one_of_many_racing_swaps_wins(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
@@ -194,7 +194,7 @@ async fn race(
 }
 
 /// A holder that has lost its lease can still write until a later holder does, and never after.
-pub async fn v2_a_later_holders_write_shuts_out_earlier_leases(subject: &Subject) {
+pub(crate) async fn v2_a_later_holders_write_shuts_out_earlier_leases(subject: &Subject) {
     const TTL: Duration = Duration::from_secs(6 * 60 * 60);
     if subject.lacks(Capability::Values) || subject.lacks(Capability::Fencing) {
         return;
@@ -230,7 +230,7 @@ pub async fn v2_a_later_holders_write_shuts_out_earlier_leases(subject: &Subject
 }
 
 /// A provider without values returns `Unsupported`.
-pub async fn w3_bl38_values_are_rejected_where_they_are_missing(subject: &Subject) {
+pub(crate) async fn w3_bl38_values_are_rejected_where_they_are_missing(subject: &Subject) {
     let read = subject.client().value(subject.key("k")).await;
     let is_expected = match &read {
         Ok(snapshot) => subject.has(Capability::Values) && snapshot.value.is_none(),

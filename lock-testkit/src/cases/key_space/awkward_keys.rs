@@ -158,7 +158,7 @@ async fn all_wait(locks: Vec<Handle>, wait: Wait) -> Vec<(Handle, Subscription)>
 }
 
 /// Every holder can renew its key, even after a similar key is released.
-pub async fn k1_bl30_renewing_one_key_leaves_all_others_alone(subject: &Subject) {
+pub(crate) async fn k1_bl30_renewing_one_key_leaves_all_others_alone(subject: &Subject) {
     let [left, right] = all_held(subject).await;
     let all = || left.iter().chain(&right).cloned();
     let tokens = each(all(), |lock| async move { renew(&lock).await }).await;
@@ -177,7 +177,7 @@ pub async fn k1_bl30_renewing_one_key_leaves_all_others_alone(subject: &Subject)
 }
 
 /// Granting a key repeatedly does not change another key's token.
-pub async fn k1_f1_a_grant_of_one_key_changes_the_token_of_no_other(subject: &Subject) {
+pub(crate) async fn k1_f1_a_grant_of_one_key_changes_the_token_of_no_other(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
     }
@@ -207,7 +207,7 @@ pub async fn k1_f1_a_grant_of_one_key_changes_the_token_of_no_other(subject: &Su
 
 /// Inspection reports the owner, token and metadata of the requested key, never those of a similar
 /// key.
-pub async fn k1_i1_inspecting_one_key_reports_its_own_holder_and_note(subject: &Subject) {
+pub(crate) async fn k1_i1_inspecting_one_key_reports_its_own_holder_and_note(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
     }
@@ -240,7 +240,7 @@ pub async fn k1_i1_inspecting_one_key_reports_its_own_holder_and_note(subject: &
 }
 
 /// For any key, an undone owner is rejected while other owners can still acquire it.
-pub async fn k1_u1_an_undo_is_remembered_for_every_key(subject: &Subject) {
+pub(crate) async fn k1_u1_an_undo_is_remembered_for_every_key(subject: &Subject) {
     if subject.is_too_slow_for_tombstones() {
         return;
     }
@@ -266,7 +266,7 @@ pub async fn k1_u1_an_undo_is_remembered_for_every_key(subject: &Subject) {
 }
 
 /// A subscriber is notified when its key is released, whatever characters the key contains.
-pub async fn k1_n1_a_release_is_reported_to_those_who_listen_for_that_key(subject: &Subject) {
+pub(crate) async fn k1_n1_a_release_is_reported_to_those_who_listen_for_that_key(subject: &Subject) {
     if subject.lacks(Capability::Hints) {
         return;
     }
@@ -291,7 +291,7 @@ pub async fn k1_n1_a_release_is_reported_to_those_who_listen_for_that_key(subjec
 
 /// A queued waiter keeps its position until its key is released and is then granted it, whatever
 /// characters the key contains.
-pub async fn k1_m3_every_key_has_its_own_queue_whatever_it_looks_like(subject: &Subject) {
+pub(crate) async fn k1_m3_every_key_has_its_own_queue_whatever_it_looks_like(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -316,7 +316,7 @@ pub async fn k1_m3_every_key_has_its_own_queue_whatever_it_looks_like(subject: &
 }
 
 /// A hand-over transfers only the holder's own key, whatever characters it contains.
-pub async fn k1_e3_handing_one_key_over_leaves_all_others_alone(subject: &Subject) {
+pub(crate) async fn k1_e3_handing_one_key_over_leaves_all_others_alone(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
@@ -339,7 +339,7 @@ pub async fn k1_e3_handing_one_key_over_leaves_all_others_alone(subject: &Subjec
 }
 
 /// A floor applies to a single grant, and raising a token affects a single key.
-pub async fn k1_q1_every_key_has_its_own_floor_and_is_raised_alone(subject: &Subject) {
+pub(crate) async fn k1_q1_every_key_has_its_own_floor_and_is_raised_alone(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
@@ -380,7 +380,7 @@ pub async fn k1_q1_every_key_has_its_own_floor_and_is_raised_alone(subject: &Sub
 }
 
 /// Every operation works on maximum-length keys that differ only in their last byte.
-pub async fn k1_the_longest_keys_work_with_every_verb(subject: &Subject) {
+pub(crate) async fn k1_the_longest_keys_work_with_every_verb(subject: &Subject) {
     let max = subject.provider().info().max_key_len() - subject.key("").as_str().len();
     let keys = ["x", "y"].map(|last| subject.key(&format!("{}{last}", "k".repeat(max - 1))));
     let [kept, mut holder] = keys.each_ref().map(|key| subject.lock(key, subject.long()));
@@ -444,7 +444,7 @@ pub async fn k1_the_longest_keys_work_with_every_verb(subject: &Subject) {
 
 /// A key that is named like one of the store's internal records, or like another key's owner or
 /// token, stays free whatever happens to that other key.
-pub async fn k1_bl30_keys_that_look_like_rows_of_the_store_are_free(subject: &Subject) {
+pub(crate) async fn k1_bl30_keys_that_look_like_rows_of_the_store_are_free(subject: &Subject) {
     if subject.is_too_slow_for_tombstones() {
         return;
     }

@@ -98,7 +98,7 @@ impl<'a> Planted<'a> {
 }
 
 /// Another library's lock blocks every acquiring operation, and the response marks it as foreign.
-pub async fn x1_e1_a_lock_of_another_library_counts_as_held(subject: &Subject) {
+pub(crate) async fn x1_e1_a_lock_of_another_library_counts_as_held(subject: &Subject) {
     for (name, what) in [("lock", Foreign::Lock), ("timed", Foreign::LockFor(subject.long()))] {
         let Some(planted) = Planted::at(subject, subject.key(name), what).await else { return };
         for (operation, response) in planted.attempts().await {
@@ -133,7 +133,7 @@ pub async fn x1_e1_a_lock_of_another_library_counts_as_held(subject: &Subject) {
 
 /// Data that is not a lock and never expires is reported as an error, because waiting would be
 /// pointless.
-pub async fn x1_w3_data_that_is_no_lock_is_an_error(subject: &Subject) {
+pub(crate) async fn x1_w3_data_that_is_no_lock_is_an_error(subject: &Subject) {
     let Some(planted) = Planted::at(subject, subject.key("k"), Foreign::Data).await else { return };
     for (operation, response) in planted.attempts().await {
         let is_foreign = response.as_ref().is_err_and(lock_core::Error::is_foreign);
@@ -155,7 +155,7 @@ pub async fn x1_w3_data_that_is_no_lock_is_an_error(subject: &Subject) {
 
 /// Renewing, releasing, handing over and raising the token neither change foreign data nor report
 /// success.
-pub async fn x1_e3_no_verb_changes_foreign_data(subject: &Subject) {
+pub(crate) async fn x1_e3_no_verb_changes_foreign_data(subject: &Subject) {
     let kinds = [
         ("lock", Foreign::Lock),
         ("timed", Foreign::LockFor(subject.long())),
@@ -208,7 +208,7 @@ pub async fn x1_e3_no_verb_changes_foreign_data(subject: &Subject) {
 
 /// `inspect` marks a foreign holder as foreign, reports no fencing token for it, and changes
 /// nothing.
-pub async fn x1_i1_a_foreign_holder_is_marked_as_foreign(subject: &Subject) {
+pub(crate) async fn x1_i1_a_foreign_holder_is_marked_as_foreign(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
     }
@@ -242,7 +242,7 @@ pub async fn x1_i1_a_foreign_holder_is_marked_as_foreign(subject: &Subject) {
 }
 
 /// The key becomes free when a foreign lock expires and no sooner, and tokens continue to increase.
-pub async fn x1_t1_f1_a_foreign_lock_that_expires_leaves_the_key_free(subject: &Subject) {
+pub(crate) async fn x1_t1_f1_a_foreign_lock_that_expires_leaves_the_key_free(subject: &Subject) {
     let key = subject.key("k");
     let first = subject.lock(&key, subject.long());
     let last = grant(&first).await;
@@ -273,7 +273,7 @@ pub async fn x1_t1_f1_a_foreign_lock_that_expires_leaves_the_key_free(subject: &
 
 /// An owner whose key another library has overwritten no longer holds it, and cannot change the
 /// foreign lock.
-pub async fn x1_e3_a_key_that_another_library_took_is_lost(subject: &Subject) {
+pub(crate) async fn x1_e3_a_key_that_another_library_took_is_lost(subject: &Subject) {
     let key = subject.key("k");
     let ours = subject.lock(&key, subject.long());
     grant(&ours).await;
@@ -292,7 +292,7 @@ pub async fn x1_e3_a_key_that_another_library_took_is_lost(subject: &Subject) {
 
 /// The queue grants nothing while a foreign lock exists. Once it is gone, waiters get the key when
 /// they retry.
-pub async fn x1_m3_the_queue_grants_nothing_while_a_foreign_lock_is_there(subject: &Subject) {
+pub(crate) async fn x1_m3_the_queue_grants_nothing_while_a_foreign_lock_is_there(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -340,7 +340,7 @@ pub async fn x1_m3_the_queue_grants_nothing_while_a_foreign_lock_is_there(subjec
 }
 
 /// An undo is remembered even while a foreign lock exists.
-pub async fn x1_u1_an_undo_beside_a_foreign_lock_is_remembered(subject: &Subject) {
+pub(crate) async fn x1_u1_an_undo_beside_a_foreign_lock_is_remembered(subject: &Subject) {
     let key = subject.key("k");
     let ttl = subject.units(2).min(Release::TOMBSTONE / 4);
     let planted = Planted::at(subject, key.clone(), Foreign::LockFor(ttl)).await;

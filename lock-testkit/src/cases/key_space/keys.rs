@@ -59,7 +59,7 @@ pub(in crate::cases) const AWKWARD: &[&str] = &[
 
 /// Keys that differ by a single byte, at the start or the end, are separate locks even if the store
 /// treats those characters specially. Releasing one does not affect the others.
-pub async fn k1_bl30_awkward_keys_are_all_different(subject: &Subject) {
+pub(crate) async fn k1_bl30_awkward_keys_are_all_different(subject: &Subject) {
     let as_suffix = |name: &&str| subject.key(name);
     let salt = subject.key("");
     let as_prefix = |name: &&str| LockKey::new(format!("{name}{salt}")).unwrap();
@@ -77,7 +77,7 @@ pub async fn k1_bl30_awkward_keys_are_all_different(subject: &Subject) {
 }
 
 /// A key of the maximum length works, and is distinct from one that is a byte shorter.
-pub async fn k1_the_longest_key_works(subject: &Subject) {
+pub(crate) async fn k1_the_longest_key_works(subject: &Subject) {
     let salt = subject.key("").as_str().len();
     let max = subject.provider().info().max_key_len();
     let longest = subject.key(&"k".repeat(max - salt));
@@ -91,7 +91,7 @@ pub async fn k1_the_longest_key_works(subject: &Subject) {
 
 /// `lock-core` rejects keys that are empty, too long or contain control characters, in the same way
 /// for every backend.
-pub async fn k1_bl30_bad_keys_are_refused_before_any_request(subject: &Subject) {
+pub(crate) async fn k1_bl30_bad_keys_are_refused_before_any_request(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let too_long = "k".repeat(LockKey::MAX_LEN + 1);
     for bad in ["", "a\nb", "a\0", "\u{7f}", &too_long] {
@@ -122,7 +122,7 @@ fn assert_invalid_key(error: &Error) {
 /// Two providers on one store with different prefixes share no locks, tokens or tombstones.
 ///
 /// Needs a subject with a neighbour.
-pub async fn k1_bl31_two_prefixes_share_nothing(subject: &Subject) {
+pub(crate) async fn k1_bl31_two_prefixes_share_nothing(subject: &Subject) {
     let Some(neighbour) = subject.require_neighbour() else { return };
     let key = subject.key("k");
     let here = subject.lock(&key, subject.long());
@@ -162,7 +162,7 @@ pub async fn k1_bl31_two_prefixes_share_nothing(subject: &Subject) {
 /// Two providers on one store with different prefixes have separate queues and subscriptions.
 ///
 /// Needs a subject with a neighbour.
-pub async fn k1_m3_two_prefixes_share_no_queue(subject: &Subject) {
+pub(crate) async fn k1_m3_two_prefixes_share_no_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }

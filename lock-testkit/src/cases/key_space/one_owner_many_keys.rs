@@ -46,7 +46,7 @@ async fn is_rejected_everywhere(subject: &Subject, owner: OwnerToken) -> bool {
 }
 
 /// An owner can hold any number of keys concurrently and release each separately.
-pub async fn k1_e1_one_owner_can_hold_many_keys(subject: &Subject) {
+pub(crate) async fn k1_e1_one_owner_can_hold_many_keys(subject: &Subject) {
     let owner = OwnerToken::mint().unwrap();
     let pairs = pairs(subject);
     let locks: Vec<_> = pairs.iter().flatten().map(|key| lock_of(subject, owner, key)).collect();
@@ -64,7 +64,7 @@ pub async fn k1_e1_one_owner_can_hold_many_keys(subject: &Subject) {
 }
 
 /// Renewing one key does not change the lease on the same owner's other keys.
-pub async fn k1_t2_a_renewal_is_of_one_key_of_its_owner(subject: &Subject) {
+pub(crate) async fn k1_t2_a_renewal_is_of_one_key_of_its_owner(subject: &Subject) {
     let [kept, short] = two_of_one_owner(subject);
     let first = grant(&kept).await;
     grant(&short).await;
@@ -80,7 +80,7 @@ pub async fn k1_t2_a_renewal_is_of_one_key_of_its_owner(subject: &Subject) {
 }
 
 /// A release frees one key, and the owner keeps the rest.
-pub async fn k1_e3_a_release_frees_one_key_of_its_owner(subject: &Subject) {
+pub(crate) async fn k1_e3_a_release_frees_one_key_of_its_owner(subject: &Subject) {
     let owner = OwnerToken::mint().unwrap();
     let pairs = pairs(subject);
     let [left, right] = [0, 1].map(|side| -> Vec<_> {
@@ -103,7 +103,7 @@ pub async fn k1_e3_a_release_frees_one_key_of_its_owner(subject: &Subject) {
 
 /// An owner that was undone on one key can still renew and release its other keys, and other owners
 /// can acquire the undone key.
-pub async fn k1_u1_an_undo_spares_the_other_keys_of_its_owner(subject: &Subject) {
+pub(crate) async fn k1_u1_an_undo_spares_the_other_keys_of_its_owner(subject: &Subject) {
     let owner = OwnerToken::mint().unwrap();
     let pairs = pairs(subject);
     let [left, right] = [0, 1].map(|side| -> Vec<_> {
@@ -127,7 +127,7 @@ pub async fn k1_u1_an_undo_spares_the_other_keys_of_its_owner(subject: &Subject)
 }
 
 /// Each of an owner's keys has a separate token, and raising one does not change the others.
-pub async fn k1_f1_every_key_of_an_owner_has_its_own_token(subject: &Subject) {
+pub(crate) async fn k1_f1_every_key_of_an_owner_has_its_own_token(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
     }
@@ -168,7 +168,7 @@ pub async fn k1_f1_every_key_of_an_owner_has_its_own_token(subject: &Subject) {
 }
 
 /// Each of an owner's keys has separate metadata.
-pub async fn k1_i1_every_key_of_an_owner_has_its_own_note(subject: &Subject) {
+pub(crate) async fn k1_i1_every_key_of_an_owner_has_its_own_note(subject: &Subject) {
     if subject.lacks(Capability::Metadata) || subject.lacks(Capability::Inspect) {
         return;
     }
@@ -205,7 +205,7 @@ pub async fn k1_i1_every_key_of_an_owner_has_its_own_note(subject: &Subject) {
 }
 
 /// An owner can subscribe to several keys and is notified of each release.
-pub async fn k1_n1_an_owner_can_listen_for_many_keys(subject: &Subject) {
+pub(crate) async fn k1_n1_an_owner_can_listen_for_many_keys(subject: &Subject) {
     if subject.lacks(Capability::Hints) {
         return;
     }
@@ -230,7 +230,7 @@ pub async fn k1_n1_an_owner_can_listen_for_many_keys(subject: &Subject) {
 }
 
 /// An owner can queue for several keys, and is granted each of them in turn.
-pub async fn k1_m3_an_owner_has_a_place_in_each_queue(subject: &Subject) {
+pub(crate) async fn k1_m3_an_owner_has_a_place_in_each_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -264,7 +264,7 @@ pub async fn k1_m3_an_owner_has_a_place_in_each_queue(subject: &Subject) {
 
 /// An owner keeps its position in one key's queue while it acquires, renews and releases another
 /// key.
-pub async fn k1_m3_an_owner_keeps_its_place_while_it_uses_another_key(subject: &Subject) {
+pub(crate) async fn k1_m3_an_owner_keeps_its_place_while_it_uses_another_key(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -300,7 +300,7 @@ pub async fn k1_m3_an_owner_keeps_its_place_while_it_uses_another_key(subject: &
 }
 
 /// A hand-over transfers one key, and the holder keeps the rest.
-pub async fn k1_e1_a_handover_is_of_one_key_of_its_owner(subject: &Subject) {
+pub(crate) async fn k1_e1_a_handover_is_of_one_key_of_its_owner(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
@@ -334,7 +334,7 @@ pub async fn k1_e1_a_handover_is_of_one_key_of_its_owner(subject: &Subject) {
 }
 
 /// An owner that receives one key through a hand-over keeps its position in another key's queue.
-pub async fn k1_m3_a_handover_keeps_the_next_owners_place_elsewhere(subject: &Subject) {
+pub(crate) async fn k1_m3_a_handover_keeps_the_next_owners_place_elsewhere(subject: &Subject) {
     if subject.lacks(Capability::HandOver) || subject.lacks(Capability::Queue) {
         return;
     }

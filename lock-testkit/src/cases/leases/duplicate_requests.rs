@@ -28,7 +28,7 @@ where
 
 /// Renewing, raising the token and acquiring with a floor are idempotent, however many copies
 /// arrive concurrently.
-pub async fn e2_t2_copies_of_a_request_of_the_holder_have_one_effect(subject: &Subject) {
+pub(crate) async fn e2_t2_copies_of_a_request_of_the_holder_have_one_effect(subject: &Subject) {
     for round in 0..5 {
         let key = subject.key(&format!("k{round}"));
         let lock = subject.lock(&key, subject.units(30));
@@ -75,7 +75,7 @@ pub async fn e2_t2_copies_of_a_request_of_the_holder_have_one_effect(subject: &S
 }
 
 /// Concurrent copies of a hand-over result in a single grant.
-pub async fn e2_copies_of_a_hand_over_are_one_grant(subject: &Subject) {
+pub(crate) async fn e2_copies_of_a_hand_over_are_one_grant(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
@@ -110,7 +110,7 @@ pub async fn e2_copies_of_a_hand_over_are_one_grant(subject: &Subject) {
 }
 
 /// Concurrent copies of an enqueue request create a single queue entry.
-pub async fn e2_m3_copies_of_an_attempt_that_queues_take_one_place(subject: &Subject) {
+pub(crate) async fn e2_m3_copies_of_an_attempt_that_queues_take_one_place(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -147,7 +147,7 @@ pub async fn e2_m3_copies_of_an_attempt_that_queues_take_one_place(subject: &Sub
 }
 
 /// Wherever a hand-over is cancelled, either the old or the new owner holds the key afterwards.
-pub async fn e1_u1_a_dropped_hand_over_leaves_one_holder(subject: &Subject) {
+pub(crate) async fn e1_u1_a_dropped_hand_over_leaves_one_holder(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
@@ -180,7 +180,7 @@ pub async fn e1_u1_a_dropped_hand_over_leaves_one_holder(subject: &Subject) {
 }
 
 /// A release, renewal or token raise is atomic, wherever it is cancelled.
-pub async fn e3_t2_dropped_requests_of_a_holder_take_effect_as_a_whole(subject: &Subject) {
+pub(crate) async fn e3_t2_dropped_requests_of_a_holder_take_effect_as_a_whole(subject: &Subject) {
     for polls in 1..8 {
         let key = subject.key(&format!("k{polls}"));
         let lock = subject.lock(&key, subject.long());
@@ -222,7 +222,7 @@ pub async fn e3_t2_dropped_requests_of_a_holder_take_effect_as_a_whole(subject: 
 
 /// Wherever an enqueue request is cancelled, it leaves at most one queue entry, which its undo
 /// removes.
-pub async fn m3_u1_a_dropped_attempt_that_queues_is_undone_as_a_whole(subject: &Subject) {
+pub(crate) async fn m3_u1_a_dropped_attempt_that_queues_is_undone_as_a_whole(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }

@@ -13,7 +13,7 @@ use crate::subject::Subject;
 use crate::tracking::history::History;
 
 /// The first of two owners is granted the key, and the second is told how long the lease has left.
-pub async fn e1_one_of_two_owners_is_granted(subject: &Subject) {
+pub(crate) async fn e1_one_of_two_owners_is_granted(subject: &Subject) {
     let key = subject.key("k");
     let first = subject.lock(&key, subject.long());
     let second = subject.lock(&key, subject.long());
@@ -24,12 +24,12 @@ pub async fn e1_one_of_two_owners_is_granted(subject: &Subject) {
 }
 
 /// Exactly one of 64 concurrent owners is granted the key.
-pub async fn e1_bl35_one_of_64_racing_owners_is_granted(subject: &Subject) {
+pub(crate) async fn e1_bl35_one_of_64_racing_owners_is_granted(subject: &Subject) {
     one_of_64_is_granted(subject, &subject.key("k")).await;
 }
 
 /// Exactly one of 64 concurrent owners takes over an expired lease.
-pub async fn e1_bl35_one_of_64_racing_owners_takes_over_an_expired_lease(subject: &Subject) {
+pub(crate) async fn e1_bl35_one_of_64_racing_owners_takes_over_an_expired_lease(subject: &Subject) {
     let keys: Vec<_> = (0..8).map(|number| subject.key(&format!("k{number}"))).collect();
     for key in &keys {
         grant(&subject.lock(key, subject.units(1))).await;
@@ -60,7 +60,7 @@ async fn one_of_64_is_granted(subject: &Subject, key: &LockKey) {
 }
 
 /// A released key is granted to the next owner, ten times in a row.
-pub async fn e1_a_released_key_is_granted_to_others(subject: &Subject) {
+pub(crate) async fn e1_a_released_key_is_granted_to_others(subject: &Subject) {
     let key = subject.key("k");
     for _ in 0..10 {
         let lock = subject.lock(&key, subject.long());
@@ -70,7 +70,7 @@ pub async fn e1_a_released_key_is_granted_to_others(subject: &Subject) {
 }
 
 /// Holding one key has no effect on another.
-pub async fn e1_keys_are_independent(subject: &Subject) {
+pub(crate) async fn e1_keys_are_independent(subject: &Subject) {
     let one = subject.lock(&subject.key("one"), subject.long());
     let two = subject.lock(&subject.key("two"), subject.long());
     grant(&one).await;
@@ -80,7 +80,7 @@ pub async fn e1_keys_are_independent(subject: &Subject) {
 }
 
 /// Rejected attempts do not change the holder's identity, metadata, token or expiry.
-pub async fn e1_a_refused_attempt_changes_nothing(subject: &Subject) {
+pub(crate) async fn e1_a_refused_attempt_changes_nothing(subject: &Subject) {
     let key = subject.key("k");
     let labelled = |claim: Claim, metadata| match subject.has(Capability::Metadata) {
         true => claim.with_metadata(Metadata::new(metadata).unwrap()),
@@ -108,7 +108,7 @@ pub async fn e1_a_refused_attempt_changes_nothing(subject: &Subject) {
 }
 
 /// Sixteen competing workers never hold the key concurrently, and each grant has a greater token.
-pub async fn e1_f1_holds_of_16_workers_never_overlap_and_tokens_grow(subject: &Subject) {
+pub(crate) async fn e1_f1_holds_of_16_workers_never_overlap_and_tokens_grow(subject: &Subject) {
     let key = subject.key("k");
     let history = Arc::new(History::new());
 
@@ -142,7 +142,7 @@ pub async fn e1_f1_holds_of_16_workers_never_overlap_and_tokens_grow(subject: &S
 }
 
 /// An owner that repeats its attempt gets the same grant, which makes retries safe.
-pub async fn e2_the_same_owner_is_granted_again_with_the_same_token(subject: &Subject) {
+pub(crate) async fn e2_the_same_owner_is_granted_again_with_the_same_token(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
     let first = grant(&lock).await;
@@ -154,7 +154,7 @@ pub async fn e2_the_same_owner_is_granted_again_with_the_same_token(subject: &Su
 
 /// Concurrent duplicates of an attempt, as drivers and proxies can produce, all return the same
 /// grant.
-pub async fn e2_bl17_copies_of_an_attempt_are_one_grant(subject: &Subject) {
+pub(crate) async fn e2_bl17_copies_of_an_attempt_are_one_grant(subject: &Subject) {
     for round in subject.rounds(20) {
         let lock = subject.lock(&subject.key(&format!("k{round}")), subject.long());
         let copies: Vec<_> = (0..8)
@@ -181,7 +181,7 @@ pub async fn e2_bl17_copies_of_an_attempt_are_one_grant(subject: &Subject) {
 
 /// Repeating an attempt restores the full TTL without accumulating time. It never shortens a longer
 /// lease, because it may be a delayed request that arrives after a renewal.
-pub async fn e2_granting_again_gives_the_whole_ttl_and_cuts_nothing(subject: &Subject) {
+pub(crate) async fn e2_granting_again_gives_the_whole_ttl_and_cuts_nothing(subject: &Subject) {
     let key = subject.key("k");
     let owner = OwnerToken::mint().unwrap();
     let claim = |ttl: Duration| Claim::new(key.clone(), owner, Ttl::new(ttl).unwrap());
@@ -204,7 +204,7 @@ pub async fn e2_granting_again_gives_the_whole_ttl_and_cuts_nothing(subject: &Su
 }
 
 /// Metadata cannot be used to impersonate another owner.
-pub async fn e3_bl4_metadata_cannot_pass_for_an_owner(subject: &Subject) {
+pub(crate) async fn e3_bl4_metadata_cannot_pass_for_an_owner(subject: &Subject) {
     if subject.lacks(Capability::Metadata) {
         return;
     }

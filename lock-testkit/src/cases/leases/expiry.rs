@@ -15,7 +15,7 @@ use crate::subject::Subject;
 
 /// A lease granted after time `t` does not go to another owner before `t + ttl`, wherever `t` falls
 /// within a second.
-pub async fn t1_bl11_a_lease_never_ends_early(subject: &Subject) {
+pub(crate) async fn t1_bl11_a_lease_never_ends_early(subject: &Subject) {
     // Avoid whole units and whole seconds, to expose stores that round to them.
     let ttl = subject.units(3) / 2 + Duration::from_millis(400);
 
@@ -48,14 +48,14 @@ pub async fn t1_bl11_a_lease_never_ends_early(subject: &Subject) {
 }
 
 /// A lease that is not renewed expires, and another owner can then acquire the key.
-pub async fn t1_an_expired_key_is_granted_to_others(subject: &Subject) {
+pub(crate) async fn t1_an_expired_key_is_granted_to_others(subject: &Subject) {
     let key = subject.key("k");
     grant(&subject.lock(&key, subject.units(1))).await;
     subject.until_free(&key, subject.units(20)).await;
 }
 
 /// A cancelled attempt may take effect, but the resulting lease always has an expiry.
-pub async fn t1_bl1_a_dropped_request_leaves_no_lock_without_expiry(subject: &Subject) {
+pub(crate) async fn t1_bl1_a_dropped_request_leaves_no_lock_without_expiry(subject: &Subject) {
     let keys: Vec<_> = (1..8).map(|polls| subject.key(&format!("k{polls}"))).collect();
     for (polls, key) in (1..).zip(&keys) {
         poll_and_drop(polls, subject.lock(key, subject.units(1)).try_acquire()).await;
@@ -66,7 +66,7 @@ pub async fn t1_bl1_a_dropped_request_leaves_no_lock_without_expiry(subject: &Su
 }
 
 /// If a rejected attempt or an inspection reports a remaining time, that time is accurate.
-pub async fn t1_the_remaining_time_that_is_reported_is_what_is_left(subject: &Subject) {
+pub(crate) async fn t1_the_remaining_time_that_is_reported_is_what_is_left(subject: &Subject) {
     let key = subject.key("k");
     let ttl = subject.units(20);
     let clock = subject.clock();
@@ -97,7 +97,7 @@ pub async fn t1_the_remaining_time_that_is_reported_is_what_is_left(subject: &Su
 }
 
 /// A sub-millisecond TTL becomes one millisecond, rather than zero or infinity.
-pub async fn t1_bl10_a_submillisecond_ttl_is_rounded_up(subject: &Subject) {
+pub(crate) async fn t1_bl10_a_submillisecond_ttl_is_rounded_up(subject: &Subject) {
     let key = subject.key("k");
     if subject.provider().info().check_ttl(Ttl::MIN).is_err() {
         let tiny = subject.client().lock(&key).ttl(Duration::from_nanos(1)).try_acquire().await;
@@ -112,7 +112,7 @@ pub async fn t1_bl10_a_submillisecond_ttl_is_rounded_up(subject: &Subject) {
 }
 
 /// The provider's maximum TTL works for both grants and renewals.
-pub async fn t1_the_longest_ttl_is_kept(subject: &Subject) {
+pub(crate) async fn t1_the_longest_ttl_is_kept(subject: &Subject) {
     let key = subject.key("k");
     let info = subject.provider().info();
 
@@ -140,7 +140,7 @@ pub async fn t1_the_longest_ttl_is_kept(subject: &Subject) {
 }
 
 /// `lock-core` rejects zero and unbounded TTLs with the same error for every backend.
-pub async fn t1_bl10_ttls_out_of_range_are_refused_before_any_request(subject: &Subject) {
+pub(crate) async fn t1_bl10_ttls_out_of_range_are_refused_before_any_request(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     for ttl in [Duration::ZERO, Duration::MAX, Duration::from_millis(u64::MAX)] {
         let error = client.lock(subject.key("k")).ttl(ttl).try_acquire().await.unwrap_err();
@@ -156,7 +156,7 @@ pub async fn t1_bl10_ttls_out_of_range_are_refused_before_any_request(subject: &
 }
 
 /// Renewing a live lease reports success.
-pub async fn t2_bl7_renewing_a_live_lease_succeeds(subject: &Subject) {
+pub(crate) async fn t2_bl7_renewing_a_live_lease_succeeds(subject: &Subject) {
     let lock = subject.lock(&subject.key("k"), subject.long());
     grant(&lock).await;
     renew(&lock).await;
@@ -164,7 +164,7 @@ pub async fn t2_bl7_renewing_a_live_lease_succeeds(subject: &Subject) {
 }
 
 /// Renewing sets the remaining time to the new TTL, whether that extends or shortens the lease.
-pub async fn t2_bl6_renewing_sets_the_remaining_time_longer_or_shorter(subject: &Subject) {
+pub(crate) async fn t2_bl6_renewing_sets_the_remaining_time_longer_or_shorter(subject: &Subject) {
     let key = subject.key("k");
     let longer = Ttl::new(subject.units(40)).unwrap();
     let lock = subject.lock(&key, subject.units(1));
@@ -185,7 +185,7 @@ pub async fn t2_bl6_renewing_sets_the_remaining_time_longer_or_shorter(subject: 
 }
 
 /// Twenty consecutive renewals leave one TTL, not twenty.
-pub async fn t2_bl8_renewing_often_never_adds_up(subject: &Subject) {
+pub(crate) async fn t2_bl8_renewing_often_never_adds_up(subject: &Subject) {
     let key = subject.key("k");
     let ttl = subject.units(2);
     let lock = subject.lock(&key, ttl);
@@ -212,7 +212,7 @@ pub async fn t2_bl8_renewing_often_never_adds_up(subject: &Subject) {
 }
 
 /// Renewing never revives a lease that has expired or been released.
-pub async fn t2_bl9_renewing_never_brings_back_an_ended_lease(subject: &Subject) {
+pub(crate) async fn t2_bl9_renewing_never_brings_back_an_ended_lease(subject: &Subject) {
     let key = subject.key("k");
     let expired = subject.lock(&key, subject.units(1));
     grant(&expired).await;
@@ -237,7 +237,7 @@ pub async fn t2_bl9_renewing_never_brings_back_an_ended_lease(subject: &Subject)
 
 /// A renewal that races with the release neither revives the lease nor changes the next holder's
 /// expiry.
-pub async fn t2_bw5_a_renewal_that_races_the_release_changes_nothing(subject: &Subject) {
+pub(crate) async fn t2_bw5_a_renewal_that_races_the_release_changes_nothing(subject: &Subject) {
     for round in subject.rounds(50) {
         let key = subject.key(&format!("k{round}"));
         let first = subject.lock(&key, subject.long());
@@ -262,7 +262,7 @@ pub async fn t2_bw5_a_renewal_that_races_the_release_changes_nothing(subject: &S
 }
 
 /// The key is never free during a renewal or a repeated attempt, even if that request is cancelled.
-pub async fn t2_a_key_is_never_free_while_its_lease_is_renewed(subject: &Subject) {
+pub(crate) async fn t2_a_key_is_never_free_while_its_lease_is_renewed(subject: &Subject) {
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     let token = grant(&holder).await;

@@ -11,7 +11,7 @@ use crate::subject::Subject;
 
 /// Tokens increase strictly over hundreds of grants that are released or expire, naturally or by
 /// force, with undos in between.
-pub async fn f1_bf1_tokens_grow_over_grants_releases_and_expiries(subject: &Subject) {
+pub(crate) async fn f1_bf1_tokens_grow_over_grants_releases_and_expiries(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
     }
@@ -56,7 +56,7 @@ pub async fn f1_bf1_tokens_grow_over_grants_releases_and_expiries(subject: &Subj
 }
 
 /// Tokens keep increasing after a key has been idle for months.
-pub async fn f1_bf3_tokens_grow_over_idle_months(subject: &Subject) {
+pub(crate) async fn f1_bf3_tokens_grow_over_idle_months(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
     }
@@ -80,7 +80,7 @@ pub async fn f1_bf3_tokens_grow_over_idle_months(subject: &Subject) {
 
 /// When owners race and release immediately, each later holder has a greater token, even if its
 /// request was slow.
-pub async fn f1_tokens_of_racing_owners_grow_in_the_order_of_their_holds(subject: &Subject) {
+pub(crate) async fn f1_tokens_of_racing_owners_grow_in_the_order_of_their_holds(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
     }
@@ -120,7 +120,7 @@ pub async fn f1_tokens_of_racing_owners_grow_in_the_order_of_their_holds(subject
 
 /// Renewals and repeated attempts keep the token, whatever is granted on other keys in the
 /// meantime.
-pub async fn f1_bf2_renewing_and_repeating_keep_the_token(subject: &Subject) {
+pub(crate) async fn f1_bf2_renewing_and_repeating_keep_the_token(subject: &Subject) {
     let lock = subject.lock(&subject.key("k"), subject.long());
     let first = grant(&lock).await;
     for round in 0..5 {
@@ -133,7 +133,7 @@ pub async fn f1_bf2_renewing_and_repeating_keep_the_token(subject: &Subject) {
 }
 
 /// Other owners' failed attempts do not change the holder's token.
-pub async fn f1_a_failed_attempt_mints_nothing_for_the_holder(subject: &Subject) {
+pub(crate) async fn f1_a_failed_attempt_mints_nothing_for_the_holder(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
     let first = grant(&lock).await;
@@ -145,7 +145,7 @@ pub async fn f1_a_failed_attempt_mints_nothing_for_the_holder(subject: &Subject)
 }
 
 /// A provider that does not declare fencing returns no token rather than inventing one.
-pub async fn f1_bf4_without_fencing_there_is_no_token(subject: &Subject) {
+pub(crate) async fn f1_bf4_without_fencing_there_is_no_token(subject: &Subject) {
     let lock = subject.lock(&subject.key("k"), subject.long());
     let token = grant(&lock).await;
     let declares = subject.has(Capability::Fencing);

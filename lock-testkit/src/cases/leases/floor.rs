@@ -14,7 +14,7 @@ pub(in crate::cases) fn above(token: Option<FencingToken>, steps: u64) -> Fencin
 
 /// A new grant's token is at least the requested floor, and repeating the attempt does not change
 /// it.
-pub async fn f1_q1_a_grant_heeds_the_floor_of_its_claim(subject: &Subject) {
+pub(crate) async fn f1_q1_a_grant_heeds_the_floor_of_its_claim(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
@@ -48,7 +48,7 @@ pub async fn f1_q1_a_grant_heeds_the_floor_of_its_claim(subject: &Subject) {
 
 /// The holder can raise its token. Later responses report the raised token, and the next grant gets
 /// a greater one.
-pub async fn f1_q1_a_holder_raises_its_token(subject: &Subject) {
+pub(crate) async fn f1_q1_a_holder_raises_its_token(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
@@ -78,7 +78,7 @@ pub async fn f1_q1_a_holder_raises_its_token(subject: &Subject) {
 }
 
 /// Raising neither lowers a token nor changes the remaining time.
-pub async fn f1_t2_q1_raising_changes_nothing_else(subject: &Subject) {
+pub(crate) async fn f1_t2_q1_raising_changes_nothing_else(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
@@ -108,7 +108,7 @@ pub async fn f1_t2_q1_raising_changes_nothing_else(subject: &Subject) {
 }
 
 /// A raise that would leave no room for the next token is rejected and changes nothing.
-pub async fn f1_q1_no_token_is_raised_beyond_the_largest(subject: &Subject) {
+pub(crate) async fn f1_q1_no_token_is_raised_beyond_the_largest(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
@@ -138,7 +138,7 @@ pub async fn f1_q1_no_token_is_raised_beyond_the_largest(subject: &Subject) {
 }
 
 /// Only the current holder can raise a token, and only until its lease expires or is released.
-pub async fn e3_q1_only_a_holder_can_raise(subject: &Subject) {
+pub(crate) async fn e3_q1_only_a_holder_can_raise(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }

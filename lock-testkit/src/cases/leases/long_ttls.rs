@@ -35,7 +35,7 @@ const WRAPPING_TTL: Duration = Duration::from_millis((1 << 32) + 1);
 
 /// A lease of minutes, days or months is not removed along with idle keys, whether an attempt or a
 /// renewal set its TTL. Neither does it end with a shorter-lived tombstone on the same key.
-pub async fn t1_a_long_lease_lasts_for_all_of_its_ttl(subject: &Subject) {
+pub(crate) async fn t1_a_long_lease_lasts_for_all_of_its_ttl(subject: &Subject) {
     let [min, max] = subject.ttls();
     let mut ttls = LONG_TTLS.map(|ttl| ttl.clamp(min, max)).to_vec();
     ttls.dedup();
@@ -76,7 +76,7 @@ pub async fn t1_a_long_lease_lasts_for_all_of_its_ttl(subject: &Subject) {
 
 /// A new or rewritten value lasts for its TTL, which is not rounded down, capped or overflowed. In
 /// virtual time, it is also gone afterwards.
-pub async fn v3_a_value_lasts_for_all_of_its_ttl(subject: &Subject) {
+pub(crate) async fn v3_a_value_lasts_for_all_of_its_ttl(subject: &Subject) {
     if subject.lacks_optional(Capability::Values) {
         return;
     }

@@ -15,7 +15,7 @@ use crate::subject::Subject;
 
 /// A non-owner's renewal or release changes nothing, not even the TTL, and reports that the key was
 /// not held.
-pub async fn e3_bl2_a_stranger_can_neither_renew_nor_release(subject: &Subject) {
+pub(crate) async fn e3_bl2_a_stranger_can_neither_renew_nor_release(subject: &Subject) {
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.units(10));
     grant(&holder).await;
@@ -34,7 +34,7 @@ pub async fn e3_bl2_a_stranger_can_neither_renew_nor_release(subject: &Subject) 
 
 /// Owner tokens are distinct even if they differ only in one character, in case, or in a character
 /// that some stores treat as a wildcard.
-pub async fn e3_bl4_owners_that_look_alike_are_strangers(subject: &Subject) {
+pub(crate) async fn e3_bl4_owners_that_look_alike_are_strangers(subject: &Subject) {
     let key = subject.key("k");
     let lock = |token: &str| {
         let ttl = Ttl::new(subject.long()).unwrap();
@@ -73,7 +73,7 @@ const CHECKSUM_COLLISIONS: [[&str; 2]; 5] = [
 ];
 
 /// Owner tokens with the same checksum are still distinct.
-pub async fn e3_bl4_owners_with_one_checksum_are_strangers(subject: &Subject) {
+pub(crate) async fn e3_bl4_owners_with_one_checksum_are_strangers(subject: &Subject) {
     for (number, pair) in CHECKSUM_COLLISIONS.iter().enumerate() {
         let key = subject.key(&format!("k{number}"));
         let [holder, stranger] = pair.map(|token| {
@@ -96,7 +96,7 @@ pub async fn e3_bl4_owners_with_one_checksum_are_strangers(subject: &Subject) {
 }
 
 /// Binding a claim does no I/O, so it works on a thread without a runtime.
-pub async fn e2_a_lock_can_be_bound_on_any_thread(subject: &Subject) {
+pub(crate) async fn e2_a_lock_can_be_bound_on_any_thread(subject: &Subject) {
     let provider = subject.provider();
     let claim = subject.claim(&subject.key("k"), subject.long());
     let lock = std::thread::scope(|scope| scope.spawn(|| provider.lock(claim)).join());
@@ -111,7 +111,7 @@ pub async fn e2_a_lock_can_be_bound_on_any_thread(subject: &Subject) {
 }
 
 /// Exactly one of many copies of a release frees the key, and none takes it from the next holder.
-pub async fn e3_bl14_copies_of_a_release_free_the_key_once(subject: &Subject) {
+pub(crate) async fn e3_bl14_copies_of_a_release_free_the_key_once(subject: &Subject) {
     for round in subject.rounds(20) {
         let key = subject.key(&format!("k{round}"));
         let first = subject.lock(&key, subject.long());
@@ -141,7 +141,7 @@ pub async fn e3_bl14_copies_of_a_release_free_the_key_once(subject: &Subject) {
 }
 
 /// An owner whose lease has expired cannot renew or release its successor's.
-pub async fn e4_bl3_a_stale_owner_cannot_touch_its_successor(subject: &Subject) {
+pub(crate) async fn e4_bl3_a_stale_owner_cannot_touch_its_successor(subject: &Subject) {
     let key = subject.key("k");
     let stale = subject.lock(&key, subject.units(1));
     grant(&stale).await;
@@ -156,7 +156,7 @@ pub async fn e4_bl3_a_stale_owner_cannot_touch_its_successor(subject: &Subject) 
 }
 
 /// Releasing an expired lease returns `NotHeld` rather than an error, and acts as an undo.
-pub async fn e3_bl12_a_release_after_expiry_says_not_held(subject: &Subject) {
+pub(crate) async fn e3_bl12_a_release_after_expiry_says_not_held(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.units(1));
     grant(&lock).await;
@@ -168,7 +168,7 @@ pub async fn e3_bl12_a_release_after_expiry_says_not_held(subject: &Subject) {
 }
 
 /// A second release returns `NotHeld` and does not affect the next holder.
-pub async fn e3_bl13_a_second_release_touches_nobody(subject: &Subject) {
+pub(crate) async fn e3_bl13_a_second_release_touches_nobody(subject: &Subject) {
     let key = subject.key("k");
     let first = subject.lock(&key, subject.long());
     grant(&first).await;
@@ -180,7 +180,7 @@ pub async fn e3_bl13_a_second_release_touches_nobody(subject: &Subject) {
 }
 
 /// Releasing a free key returns `NotHeld`.
-pub async fn e3_bl39_releasing_what_was_never_acquired_says_not_held(subject: &Subject) {
+pub(crate) async fn e3_bl39_releasing_what_was_never_acquired_says_not_held(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
     expect_not_held(&lock).await;
@@ -189,7 +189,7 @@ pub async fn e3_bl39_releasing_what_was_never_acquired_says_not_held(subject: &S
 }
 
 /// A client generates a new owner token for every acquisition, even of the same key.
-pub async fn e4_every_acquisition_of_a_client_has_its_own_owner_token(subject: &Subject) {
+pub(crate) async fn e4_every_acquisition_of_a_client_has_its_own_owner_token(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let mut seen = HashSet::new();
@@ -203,7 +203,7 @@ pub async fn e4_every_acquisition_of_a_client_has_its_own_owner_token(subject: &
 
 /// Two locks for the same claim act as one owner: either can renew, repeat or undo what the other
 /// did.
-pub async fn e2_locks_of_one_claim_are_interchangeable(subject: &Subject) {
+pub(crate) async fn e2_locks_of_one_claim_are_interchangeable(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
     let token = grant(&lock).await;

@@ -12,7 +12,7 @@ use crate::subject::Subject;
 
 /// A request that arrives after its own undo is rejected for the lifetime of the tombstone, even if
 /// others have held the key since.
-pub async fn u1_an_undone_owner_can_never_acquire(subject: &Subject) {
+pub(crate) async fn u1_an_undone_owner_can_never_acquire(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
     expect_not_held(&lock).await;
@@ -27,7 +27,7 @@ pub async fn u1_an_undone_owner_can_never_acquire(subject: &Subject) {
 
 /// A tombstone lasts for at least a minute, however short the claim's TTL. It ends neither with an
 /// earlier tombstone on its key nor with a later lease.
-pub async fn u1_a_tombstone_lasts_for_a_minute(subject: &Subject) {
+pub(crate) async fn u1_a_tombstone_lasts_for_a_minute(subject: &Subject) {
     let shared = subject.key("shared");
     if subject.is_virtual() {
         expect_not_held(&subject.lock(&shared, subject.long())).await;
@@ -69,7 +69,7 @@ pub async fn u1_a_tombstone_lasts_for_a_minute(subject: &Subject) {
 }
 
 /// The owner token is all that is needed to undo an acquisition that took effect.
-pub async fn u1_undoing_a_grant_frees_the_key(subject: &Subject) {
+pub(crate) async fn u1_undoing_a_grant_frees_the_key(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
     grant(&lock).await;
@@ -81,7 +81,7 @@ pub async fn u1_undoing_a_grant_frees_the_key(subject: &Subject) {
 }
 
 /// An acquisition that races with its undo leaves the key free, whichever arrives first.
-pub async fn u1_bl18_an_undo_that_races_its_acquisition_frees_the_key(subject: &Subject) {
+pub(crate) async fn u1_bl18_an_undo_that_races_its_acquisition_frees_the_key(subject: &Subject) {
     for round in subject.rounds(50) {
         let key = subject.key(&format!("k{round}"));
         let lock = subject.lock(&key, subject.long());
@@ -122,7 +122,7 @@ pub async fn u1_bl18_an_undo_that_races_its_acquisition_frees_the_key(subject: &
 }
 
 /// Undoing one owner neither blocks other owners nor affects the holder.
-pub async fn u1_an_undo_touches_no_other_owner(subject: &Subject) {
+pub(crate) async fn u1_an_undo_touches_no_other_owner(subject: &Subject) {
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
@@ -139,7 +139,7 @@ pub async fn u1_an_undo_touches_no_other_owner(subject: &Subject) {
 }
 
 /// A release that is retried after a lost response does not affect the next holder.
-pub async fn u1_bl14_a_release_that_is_repeated_spares_the_next_holder(subject: &Subject) {
+pub(crate) async fn u1_bl14_a_release_that_is_repeated_spares_the_next_holder(subject: &Subject) {
     let key = subject.key("k");
     let first = subject.lock(&key, subject.long());
     grant(&first).await;

@@ -1,5 +1,5 @@
 //! Shared locks and semaphores (M1, M2, M4, P).
 
-pub mod permits;
-pub mod semaphores;
-pub mod shared;
+pub(crate) mod permits;
+pub(crate) mod semaphores;
+pub(crate) mod shared;

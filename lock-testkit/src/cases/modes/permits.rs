@@ -27,7 +27,7 @@ async fn fill(subject: &Subject, key: &LockKey, of: u32, ttl: Duration) -> Vec<H
 }
 
 /// Permits are granted up to the limit, and each released permit can be granted again.
-pub async fn p1_no_more_permits_are_granted_than_the_limit(subject: &Subject) {
+pub(crate) async fn p1_no_more_permits_are_granted_than_the_limit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
@@ -44,7 +44,7 @@ pub async fn p1_no_more_permits_are_granted_than_the_limit(subject: &Subject) {
 }
 
 /// When 32 owners race for five permits, exactly five get one, each with a different seat.
-pub async fn p1_p3_five_of_32_racing_owners_are_granted(subject: &Subject) {
+pub(crate) async fn p1_p3_five_of_32_racing_owners_are_granted(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
@@ -74,7 +74,7 @@ pub async fn p1_p3_five_of_32_racing_owners_are_granted(subject: &Subject) {
 }
 
 /// Releasing the same permit ten times frees only one.
-pub async fn p1_bm5_releasing_often_gives_back_one_permit(subject: &Subject) {
+pub(crate) async fn p1_bm5_releasing_often_gives_back_one_permit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
@@ -92,7 +92,7 @@ pub async fn p1_bm5_releasing_often_gives_back_one_permit(subject: &Subject) {
 
 /// A crashed holder's permit is free after its TTL. A late release returns `NotHeld` and does not
 /// free another owner's permit.
-pub async fn p1_bm6_bm7_bm9_a_permit_ends_with_its_ttl(subject: &Subject) {
+pub(crate) async fn p1_bm6_bm7_bm9_a_permit_ends_with_its_ttl(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
@@ -124,7 +124,7 @@ pub async fn p1_bm6_bm7_bm9_a_permit_ends_with_its_ttl(subject: &Subject) {
 }
 
 /// Renewing one permit does not keep any other alive.
-pub async fn m2_bm1_renewing_one_permit_keeps_no_other(subject: &Subject) {
+pub(crate) async fn m2_bm1_renewing_one_permit_keeps_no_other(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
@@ -148,7 +148,7 @@ pub async fn m2_bm1_renewing_one_permit_keeps_no_other(subject: &Subject) {
 }
 
 /// A repeated request returns the same permit, with the same seat and token.
-pub async fn p1_e2_an_owner_that_asks_again_has_the_same_permit(subject: &Subject) {
+pub(crate) async fn p1_e2_an_owner_that_asks_again_has_the_same_permit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
@@ -182,7 +182,7 @@ pub async fn p1_e2_an_owner_that_asks_again_has_the_same_permit(subject: &Subjec
 
 /// Each claim is checked against its own limit, so the limit can change from 5 to 3 and back while
 /// permits are held.
-pub async fn p2_each_claim_is_judged_by_its_own_limit(subject: &Subject) {
+pub(crate) async fn p2_each_claim_is_judged_by_its_own_limit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
@@ -217,7 +217,7 @@ pub async fn p2_each_claim_is_judged_by_its_own_limit(subject: &Subject) {
 }
 
 /// A seat is reused once its permit is released or expires, and never sooner.
-pub async fn p3_the_lowest_free_seat_is_given(subject: &Subject) {
+pub(crate) async fn p3_the_lowest_free_seat_is_given(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
@@ -245,7 +245,7 @@ pub async fn p3_the_lowest_free_seat_is_given(subject: &Subject) {
 }
 
 /// Fencing tokens increase per seat, so one fencing gate per seat rejects stale holders.
-pub async fn p3_f1_the_tokens_of_a_seat_grow(subject: &Subject) {
+pub(crate) async fn p3_f1_the_tokens_of_a_seat_grow(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::Fencing) {
         return;
     }
@@ -276,7 +276,7 @@ pub async fn p3_f1_the_tokens_of_a_seat_grow(subject: &Subject) {
 }
 
 /// An exclusive claim waits until the last permit is released. New permits then wait for it.
-pub async fn p4_an_exclusive_claim_waits_for_all_permits(subject: &Subject) {
+pub(crate) async fn p4_an_exclusive_claim_waits_for_all_permits(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
@@ -300,7 +300,7 @@ pub async fn p4_an_exclusive_claim_waits_for_all_permits(subject: &Subject) {
 }
 
 /// Readers wait for permits, and permits for readers. Neither can be renewed as the other (M4).
-pub async fn p4_readers_and_permits_wait_for_each_other(subject: &Subject) {
+pub(crate) async fn p4_readers_and_permits_wait_for_each_other(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::SharedLocks) {
         return;
     }
@@ -319,7 +319,7 @@ pub async fn p4_readers_and_permits_wait_for_each_other(subject: &Subject) {
 }
 
 /// An owner that holds a permit cannot also acquire the key exclusively, and vice versa.
-pub async fn m4_an_owner_with_a_permit_does_not_get_the_key(subject: &Subject) {
+pub(crate) async fn m4_an_owner_with_a_permit_does_not_get_the_key(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
@@ -338,7 +338,7 @@ pub async fn m4_an_owner_with_a_permit_does_not_get_the_key(subject: &Subject) {
 
 /// The recipient of a permit gets the seat that the hand-over frees. If it already has a permit,
 /// the one handed over is released.
-pub async fn p1_e2_a_permit_is_handed_over_as_one_permit(subject: &Subject) {
+pub(crate) async fn p1_e2_a_permit_is_handed_over_as_one_permit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::HandOver) {
         return;
     }
@@ -362,7 +362,7 @@ pub async fn p1_e2_a_permit_is_handed_over_as_one_permit(subject: &Subject) {
 }
 
 /// A permit is not handed over to a claim in another mode, or to one whose limit is too low.
-pub async fn p2_a_permit_is_not_handed_over_beyond_the_next_limit(subject: &Subject) {
+pub(crate) async fn p2_a_permit_is_not_handed_over_beyond_the_next_limit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::HandOver) {
         return;
     }
@@ -400,7 +400,7 @@ pub async fn p2_a_permit_is_not_handed_over_beyond_the_next_limit(subject: &Subj
 }
 
 /// An undone owner gets no permit and does not use one up.
-pub async fn u1_p1_an_undone_owner_gets_no_permit(subject: &Subject) {
+pub(crate) async fn u1_p1_an_undone_owner_gets_no_permit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
@@ -414,7 +414,7 @@ pub async fn u1_p1_an_undone_owner_gets_no_permit(subject: &Subject) {
 
 /// Every permit of the largest semaphore (1,024 permits, or the provider's maximum) has a different
 /// seat. Inspection counts them all and lists some.
-pub async fn p1_i1_the_largest_semaphore_works(subject: &Subject) {
+pub(crate) async fn p1_i1_the_largest_semaphore_works(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }

@@ -12,7 +12,7 @@ use crate::tracking::history::History;
 
 /// Twelve workers on four clients share three permits. At most three run concurrently, each with a
 /// different seat.
-pub async fn p1_p3_bm10_holds_of_a_semaphore_never_exceed_its_limit(subject: &Subject) {
+pub(crate) async fn p1_p3_bm10_holds_of_a_semaphore_never_exceed_its_limit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
@@ -62,7 +62,7 @@ pub async fn p1_p3_bm10_holds_of_a_semaphore_never_exceed_its_limit(subject: &Su
 }
 
 /// Wherever an acquisition is cancelled, every permit stays available.
-pub async fn p1_g5_bm11_a_dropped_acquisition_takes_no_permit(subject: &Subject) {
+pub(crate) async fn p1_g5_bm11_a_dropped_acquisition_takes_no_permit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
@@ -81,7 +81,7 @@ pub async fn p1_g5_bm11_a_dropped_acquisition_takes_no_permit(subject: &Subject)
 
 /// A permit released by another client is granted immediately, even to a client that has just
 /// received one through a hand-over.
-pub async fn p1_m3_a_permit_given_back_elsewhere_is_used_at_once(subject: &Subject) {
+pub(crate) async fn p1_m3_a_permit_given_back_elsewhere_is_used_at_once(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::Queue) {
         return;
     }

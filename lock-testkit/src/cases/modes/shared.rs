@@ -15,7 +15,7 @@ use crate::tracking::history::History;
 
 /// Three readers hold a key together. A writer waits for the last of them, and readers wait for the
 /// writer.
-pub async fn m1_readers_hold_a_key_together_and_a_writer_waits_for_all(subject: &Subject) {
+pub(crate) async fn m1_readers_hold_a_key_together_and_a_writer_waits_for_all(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
@@ -42,7 +42,7 @@ pub async fn m1_readers_hold_a_key_together_and_a_writer_waits_for_all(subject: 
 ///
 /// On a quorum, writers can split the nodes among them and then roll back. A reader that arrives in
 /// between is rejected, although no writer wins.
-pub async fn m1_bm3_racing_readers_and_writers_never_get_in_together(subject: &Subject) {
+pub(crate) async fn m1_bm3_racing_readers_and_writers_never_get_in_together(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
@@ -71,7 +71,7 @@ pub async fn m1_bm3_racing_readers_and_writers_never_get_in_together(subject: &S
 
 /// Eight readers and four writers compete for a key. No writer overlaps with another holder, and
 /// fencing tokens increase between mutually exclusive holders.
-pub async fn m1_f1_holds_of_readers_and_writers_never_conflict(subject: &Subject) {
+pub(crate) async fn m1_f1_holds_of_readers_and_writers_never_conflict(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
@@ -112,7 +112,7 @@ pub async fn m1_f1_holds_of_readers_and_writers_never_conflict(subject: &Subject
 }
 
 /// A dead reader expires after its own TTL, even while another reader keeps renewing.
-pub async fn m2_bm1_a_dead_reader_is_gone_although_another_renews(subject: &Subject) {
+pub(crate) async fn m2_bm1_a_dead_reader_is_gone_although_another_renews(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
@@ -136,7 +136,7 @@ pub async fn m2_bm1_a_dead_reader_is_gone_although_another_renews(subject: &Subj
 }
 
 /// A reader with a short TTL does not shorten another reader's lease, even when it expires.
-pub async fn m2_bm2_a_short_reader_cuts_no_long_one_short(subject: &Subject) {
+pub(crate) async fn m2_bm2_a_short_reader_cuts_no_long_one_short(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
@@ -161,7 +161,7 @@ pub async fn m2_bm2_a_short_reader_cuts_no_long_one_short(subject: &Subject) {
 }
 
 /// Renewing one reader, even for a shorter time, does not change another reader's lease.
-pub async fn m2_t2_renewing_one_reader_changes_no_other(subject: &Subject) {
+pub(crate) async fn m2_t2_renewing_one_reader_changes_no_other(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
@@ -179,7 +179,7 @@ pub async fn m2_t2_renewing_one_reader_changes_no_other(subject: &Subject) {
 }
 
 /// Releasing the same reader ten times does not affect the other readers.
-pub async fn m2_e3_bm5_releasing_often_ends_one_reader(subject: &Subject) {
+pub(crate) async fn m2_e3_bm5_releasing_often_ends_one_reader(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
@@ -206,7 +206,7 @@ pub async fn m2_e3_bm5_releasing_often_ends_one_reader(subject: &Subject) {
 }
 
 /// A renewal does not revive an expired reader, whether or not the key has a new holder.
-pub async fn m2_t2_bl9_renewing_brings_back_no_reader(subject: &Subject) {
+pub(crate) async fn m2_t2_bl9_renewing_brings_back_no_reader(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
@@ -224,7 +224,7 @@ pub async fn m2_t2_bl9_renewing_brings_back_no_reader(subject: &Subject) {
 }
 
 /// A reader's lease expires neither early nor late.
-pub async fn m2_t1_a_reader_holds_the_key_for_its_ttl(subject: &Subject) {
+pub(crate) async fn m2_t1_a_reader_holds_the_key_for_its_ttl(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
@@ -264,7 +264,7 @@ pub async fn m2_t1_a_reader_holds_the_key_for_its_ttl(subject: &Subject) {
 
 /// A reader cannot also acquire the key as a writer, or vice versa, and trying leaves its grant
 /// unchanged.
-pub async fn m4_an_owner_gets_a_key_in_one_mode_only(subject: &Subject) {
+pub(crate) async fn m4_an_owner_gets_a_key_in_one_mode_only(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
@@ -289,7 +289,7 @@ pub async fn m4_an_owner_gets_a_key_in_one_mode_only(subject: &Subject) {
 }
 
 /// A reader that repeats its attempt gets the same grant and token, and no shorter lease.
-pub async fn e2_f1_a_reader_that_asks_again_has_the_same_grant(subject: &Subject) {
+pub(crate) async fn e2_f1_a_reader_that_asks_again_has_the_same_grant(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
@@ -315,7 +315,7 @@ pub async fn e2_f1_a_reader_that_asks_again_has_the_same_grant(subject: &Subject
 
 /// A writer's token is greater than every earlier reader's, and a reader's is greater than every
 /// earlier writer's.
-pub async fn f1_tokens_grow_between_readers_and_writers(subject: &Subject) {
+pub(crate) async fn f1_tokens_grow_between_readers_and_writers(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) || subject.lacks(Capability::Fencing) {
         return;
     }
@@ -351,7 +351,7 @@ pub async fn f1_tokens_grow_between_readers_and_writers(subject: &Subject) {
 }
 
 /// An undone reader is never granted the key, even while other readers hold it.
-pub async fn u1_an_undone_reader_can_never_get_in(subject: &Subject) {
+pub(crate) async fn u1_an_undone_reader_can_never_get_in(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
@@ -367,7 +367,7 @@ pub async fn u1_an_undone_reader_can_never_get_in(subject: &Subject) {
 }
 
 /// Inspection counts the readers and lists them with their modes.
-pub async fn i1_inspecting_lists_the_readers(subject: &Subject) {
+pub(crate) async fn i1_inspecting_lists_the_readers(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) || subject.lacks(Capability::Inspect) {
         return;
     }
@@ -415,7 +415,7 @@ pub async fn i1_inspecting_lists_the_readers(subject: &Subject) {
 }
 
 /// A reader that loses its lock does not affect the other readers.
-pub async fn g2_m2_one_lost_reader_leaves_the_others_alone(subject: &Subject) {
+pub(crate) async fn g2_m2_one_lost_reader_leaves_the_others_alone(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }

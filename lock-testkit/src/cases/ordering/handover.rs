@@ -32,7 +32,7 @@ fn pair(subject: &Subject, key: &LockKey) -> [Handle; 2] {
 
 /// The recipient gets a greater token and its own TTL and metadata. The previous owner keeps
 /// nothing, and the key is never free in between.
-pub async fn e1_t1_f1_i1_a_handover_gives_the_next_owner_its_whole_claim(subject: &Subject) {
+pub(crate) async fn e1_t1_f1_i1_a_handover_gives_the_next_owner_its_whole_claim(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
@@ -78,7 +78,7 @@ pub async fn e1_t1_f1_i1_a_handover_gives_the_next_owner_its_whole_claim(subject
 
 /// Only the holder can hand a key over. Any other owner that tries changes nothing and is undone
 /// (guarantee U1).
-pub async fn e3_u1_a_stranger_can_hand_nothing_over(subject: &Subject) {
+pub(crate) async fn e3_u1_a_stranger_can_hand_nothing_over(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
@@ -95,7 +95,7 @@ pub async fn e3_u1_a_stranger_can_hand_nothing_over(subject: &Subject) {
 }
 
 /// An expired lease cannot be handed over, even to an owner that could acquire the key.
-pub async fn t1_e3_an_ended_lease_is_not_handed_over(subject: &Subject) {
+pub(crate) async fn t1_e3_an_ended_lease_is_not_handed_over(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
@@ -111,7 +111,7 @@ pub async fn t1_e3_an_ended_lease_is_not_handed_over(subject: &Subject) {
 }
 
 /// A hand-over that arrives after a release does not affect the next holder.
-pub async fn e3_e4_a_late_handover_touches_no_successor(subject: &Subject) {
+pub(crate) async fn e3_e4_a_late_handover_touches_no_successor(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
@@ -127,7 +127,7 @@ pub async fn e3_e4_a_late_handover_touches_no_successor(subject: &Subject) {
 }
 
 /// A hand-over to an undone owner grants nothing, but still releases the key.
-pub async fn u1_a_key_is_not_handed_over_to_an_undone_owner(subject: &Subject) {
+pub(crate) async fn u1_a_key_is_not_handed_over_to_an_undone_owner(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
@@ -142,7 +142,7 @@ pub async fn u1_a_key_is_not_handed_over_to_an_undone_owner(subject: &Subject) {
 }
 
 /// A repeated hand-over returns the same grant without issuing a new token.
-pub async fn e2_f1_a_repeated_handover_is_one_grant(subject: &Subject) {
+pub(crate) async fn e2_f1_a_repeated_handover_is_one_grant(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
@@ -175,7 +175,7 @@ pub async fn e2_f1_a_repeated_handover_is_one_grant(subject: &Subject) {
 }
 
 /// A duplicate hand-over that arrives after the recipient has renewed does not shorten its lease.
-pub async fn e2_a_late_handover_cuts_no_lease_short(subject: &Subject) {
+pub(crate) async fn e2_a_late_handover_cuts_no_lease_short(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
@@ -199,7 +199,7 @@ pub async fn e2_a_late_handover_cuts_no_lease_short(subject: &Subject) {
 }
 
 /// While a key is handed from owner to owner, every other attempt is rejected.
-pub async fn e1_a_key_is_never_free_during_a_handover(subject: &Subject) {
+pub(crate) async fn e1_a_key_is_never_free_during_a_handover(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
@@ -240,7 +240,7 @@ pub async fn e1_a_key_is_never_free_during_a_handover(subject: &Subject) {
 
 /// A hand-over bypasses the store's queue and reports whether others are waiting. The recipient
 /// leaves the queue.
-pub async fn m3_a_handover_passes_over_the_queue_and_reports_others(subject: &Subject) {
+pub(crate) async fn m3_a_handover_passes_over_the_queue_and_reports_others(subject: &Subject) {
     if subject.lacks(Capability::HandOver) || subject.lacks(Capability::Queue) {
         return;
     }
@@ -305,7 +305,7 @@ async fn waiting(
 
 /// When the same client has a waiter, a single request both releases the key and acquires it for
 /// that waiter.
-pub async fn w2_a_release_serves_the_next_waiter_in_one_request(subject: &Subject) {
+pub(crate) async fn w2_a_release_serves_the_next_waiter_in_one_request(subject: &Subject) {
     if !clients_hand_over(subject) {
         return;
     }
@@ -342,7 +342,7 @@ pub async fn w2_a_release_serves_the_next_waiter_in_one_request(subject: &Subjec
 }
 
 /// If a hand-over or its response is lost, neither side needs more than a retry.
-pub async fn u1_g4_a_handover_that_goes_wrong_serves_the_waiter(subject: &Subject) {
+pub(crate) async fn u1_g4_a_handover_that_goes_wrong_serves_the_waiter(subject: &Subject) {
     if !clients_hand_over(subject) {
         return;
     }
@@ -366,7 +366,7 @@ pub async fn u1_g4_a_handover_that_goes_wrong_serves_the_waiter(subject: &Subjec
 
 /// A client without permission to hand over falls back to a plain release, and its waiter still
 /// gets the key.
-pub async fn w3_a_release_that_may_not_hand_over_is_a_plain_one(subject: &Subject) {
+pub(crate) async fn w3_a_release_that_may_not_hand_over_is_a_plain_one(subject: &Subject) {
     if !clients_hand_over(subject) {
         return;
     }
@@ -389,7 +389,7 @@ pub async fn w3_a_release_that_may_not_hand_over_is_a_plain_one(subject: &Subjec
 }
 
 /// A waiter that is cancelled during a hand-over frees the key for others.
-pub async fn u1_g5_a_waiter_cancelled_in_a_handover_frees_the_key(subject: &Subject) {
+pub(crate) async fn u1_g5_a_waiter_cancelled_in_a_handover_frees_the_key(subject: &Subject) {
     if !clients_hand_over(subject) {
         return;
     }

@@ -10,7 +10,7 @@ use crate::cases::support::{elapsed, expect_hint, expect_not_held, grant, listen
 use crate::subject::Subject;
 
 /// A listening waiter is signalled when the key is released.
-pub async fn n1_a_release_wakes_a_waiter_that_listens(subject: &Subject) {
+pub(crate) async fn n1_a_release_wakes_a_waiter_that_listens(subject: &Subject) {
     if subject.lacks(Capability::Hints) {
         return;
     }
@@ -27,7 +27,7 @@ pub async fn n1_a_release_wakes_a_waiter_that_listens(subject: &Subject) {
 
 /// A waiter that retries only when signalled gets the key, because the signal does not arrive
 /// before the key is free.
-pub async fn n1_bp2_a_waiter_that_tries_at_every_signal_is_served(subject: &Subject) {
+pub(crate) async fn n1_bp2_a_waiter_that_tries_at_every_signal_is_served(subject: &Subject) {
     if subject.lacks(Capability::Hints) {
         return;
     }
@@ -66,7 +66,7 @@ pub async fn n1_bp2_a_waiter_that_tries_at_every_signal_is_served(subject: &Subj
 }
 
 /// A hundred open subscriptions do not starve the other operations of resources.
-pub async fn n1_bp4_many_open_subscriptions_leave_the_backend_usable(subject: &Subject) {
+pub(crate) async fn n1_bp4_many_open_subscriptions_leave_the_backend_usable(subject: &Subject) {
     let mut subscriptions = Vec::new();
     for number in 0..100 {
         let key = subject.key(&format!("k{}", number / 2));
@@ -80,7 +80,7 @@ pub async fn n1_bp4_many_open_subscriptions_leave_the_backend_usable(subject: &S
 }
 
 /// Dropped subscriptions have no effect on the key.
-pub async fn n1_bp4_a_dropped_subscription_leaves_the_key_usable(subject: &Subject) {
+pub(crate) async fn n1_bp4_a_dropped_subscription_leaves_the_key_usable(subject: &Subject) {
     let key = subject.key("k");
     for _ in 0..100 {
         drop(subject.lock(&key, subject.long()).subscribe_if_supported().await);
@@ -91,7 +91,7 @@ pub async fn n1_bp4_a_dropped_subscription_leaves_the_key_usable(subject: &Subje
 }
 
 /// If every hint is lost, a waiter still gets the key within one backoff delay.
-pub async fn n1_bp1_a_waiter_without_any_hint_is_served(subject: &Subject) {
+pub(crate) async fn n1_bp1_a_waiter_without_any_hint_is_served(subject: &Subject) {
     let (builder, faults) = subject.faulty_builder();
     faults.next(Verb::Subscribe, 1_000, Fault::MuteSubscription);
     let client = builder.retry(Backoff::fixed(subject.units(1) / 5)).build().unwrap();
@@ -121,7 +121,7 @@ pub async fn n1_bp1_a_waiter_without_any_hint_is_served(subject: &Subject) {
 }
 
 /// A release between the first attempt and the subscription is noticed by the second attempt.
-pub async fn n1_bp2_a_release_before_the_subscription_is_not_missed(subject: &Subject) {
+pub(crate) async fn n1_bp2_a_release_before_the_subscription_is_not_missed(subject: &Subject) {
     let (builder, faults) = subject.faulty_builder();
     // With a slow, silent subscription and a very long backoff, only the attempt right after
     // subscribing can succeed.
@@ -154,7 +154,7 @@ pub async fn n1_bp2_a_release_before_the_subscription_is_not_missed(subject: &Su
 
 /// A subscription that closes immediately costs one request per backoff delay and does not cause a
 /// busy loop.
-pub async fn n1_bp3_a_subscription_that_ends_at_once_does_not_spin(subject: &Subject) {
+pub(crate) async fn n1_bp3_a_subscription_that_ends_at_once_does_not_spin(subject: &Subject) {
     let (builder, faults) = subject.faulty_builder();
     faults.next(Verb::Subscribe, 100_000, Fault::EndSubscription);
     let client = builder.retry(Backoff::fixed(subject.units(1) / 10)).build().unwrap();
@@ -177,7 +177,7 @@ pub async fn n1_bp3_a_subscription_that_ends_at_once_does_not_spin(subject: &Sub
 }
 
 /// Releasing a waiting owner closes its subscription, so that the store keeps no state for it.
-pub async fn n1_u1_the_undo_of_a_waiter_ends_its_subscription(subject: &Subject) {
+pub(crate) async fn n1_u1_the_undo_of_a_waiter_ends_its_subscription(subject: &Subject) {
     if subject.lacks(Capability::Hints) {
         return;
     }

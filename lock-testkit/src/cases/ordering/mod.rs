@@ -1,7 +1,7 @@
 //! Who gets a key next, and how they find out (M3, N1).
 
-pub mod handover;
-pub mod hints;
-pub mod queue;
-pub mod queue_modes;
-pub mod turns;
+pub(crate) mod handover;
+pub(crate) mod hints;
+pub(crate) mod queue;
+pub(crate) mod queue_modes;
+pub(crate) mod turns;

@@ -54,7 +54,7 @@ pub(in crate::cases) fn may_lapse(subject: &Subject, ttl: Duration) -> bool {
 }
 
 /// A released key goes to the head of the queue, not to whichever owner tries first.
-pub async fn e1_f1_m3_a_release_grants_the_head_of_the_queue(subject: &Subject) {
+pub(crate) async fn e1_f1_m3_a_release_grants_the_head_of_the_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -73,7 +73,7 @@ pub async fn e1_f1_m3_a_release_grants_the_head_of_the_queue(subject: &Subject) 
 
 /// Queued waiters are granted the key in arrival order, with increasing tokens. Retrying does not
 /// change a waiter's position.
-pub async fn f1_m3_the_queue_is_served_in_the_order_of_arrival(subject: &Subject) {
+pub(crate) async fn f1_m3_the_queue_is_served_in_the_order_of_arrival(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -108,7 +108,7 @@ pub async fn f1_m3_the_queue_is_served_in_the_order_of_arrival(subject: &Subject
 }
 
 /// An expired key also goes to the head of the queue, not to whichever owner notices first.
-pub async fn t1_m3_an_expiry_grants_the_head_of_the_queue(subject: &Subject) {
+pub(crate) async fn t1_m3_an_expiry_grants_the_head_of_the_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -127,7 +127,7 @@ pub async fn t1_m3_an_expiry_grants_the_head_of_the_queue(subject: &Subject) {
 
 /// If the head of the queue retries after an expiry, it gets the key immediately and for its full
 /// TTL.
-pub async fn t1_m3_the_head_of_the_queue_can_take_an_expired_key(subject: &Subject) {
+pub(crate) async fn t1_m3_the_head_of_the_queue_can_take_an_expired_key(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -151,7 +151,7 @@ pub async fn t1_m3_the_head_of_the_queue_can_take_an_expired_key(subject: &Subje
 }
 
 /// A waiter that never confirms its grant delays those behind it by no more than one window.
-pub async fn m3_bp5_a_dead_waiter_costs_one_confirmation_window_at_most(subject: &Subject) {
+pub(crate) async fn m3_bp5_a_dead_waiter_costs_one_confirmation_window_at_most(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -182,7 +182,7 @@ pub async fn m3_bp5_a_dead_waiter_costs_one_confirmation_window_at_most(subject:
 }
 
 /// A claim whose TTL is shorter than the confirmation window is granted only for that TTL.
-pub async fn t1_a_queue_grants_a_short_claim_for_no_longer_than_its_ttl(subject: &Subject) {
+pub(crate) async fn t1_a_queue_grants_a_short_claim_for_no_longer_than_its_ttl(subject: &Subject) {
     if subject.lacks(Capability::Queue) || subject.lacks(Capability::Inspect) {
         return;
     }
@@ -210,7 +210,7 @@ pub async fn t1_a_queue_grants_a_short_claim_for_no_longer_than_its_ttl(subject:
 }
 
 /// Once confirmed, a grant by the queue has its full TTL and its metadata.
-pub async fn t1_e2_a_confirmed_grant_has_its_whole_ttl_and_its_metadata(subject: &Subject) {
+pub(crate) async fn t1_e2_a_confirmed_grant_has_its_whole_ttl_and_its_metadata(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -247,7 +247,7 @@ pub async fn t1_e2_a_confirmed_grant_has_its_whole_ttl_and_its_metadata(subject:
 }
 
 /// An undone waiter does not delay others and is never granted the key.
-pub async fn u1_m3_bp5_an_undone_waiter_has_left_the_queue(subject: &Subject) {
+pub(crate) async fn u1_m3_bp5_an_undone_waiter_has_left_the_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -263,7 +263,7 @@ pub async fn u1_m3_bp5_an_undone_waiter_has_left_the_queue(subject: &Subject) {
 }
 
 /// If a waiter is undone before it confirms its grant, the key goes to the next in the queue.
-pub async fn u1_m3_bp5_an_undone_grant_goes_to_the_next_in_the_queue(subject: &Subject) {
+pub(crate) async fn u1_m3_bp5_an_undone_grant_goes_to_the_next_in_the_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -279,7 +279,7 @@ pub async fn u1_m3_bp5_an_undone_grant_goes_to_the_next_in_the_queue(subject: &S
 }
 
 /// An attempt that does not wait does not join the queue.
-pub async fn m3_bp5_only_an_attempt_that_queues_and_listens_takes_a_place(subject: &Subject) {
+pub(crate) async fn m3_bp5_only_an_attempt_that_queues_and_listens_takes_a_place(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -306,7 +306,7 @@ pub async fn m3_bp5_only_an_attempt_that_queues_and_listens_takes_a_place(subjec
 }
 
 /// A queue entry outlasts its claim's TTL, which only starts with the grant.
-pub async fn t1_m3_a_waiter_keeps_its_place_for_longer_than_its_ttl(subject: &Subject) {
+pub(crate) async fn t1_m3_a_waiter_keeps_its_place_for_longer_than_its_ttl(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -323,7 +323,7 @@ pub async fn t1_m3_a_waiter_keeps_its_place_for_longer_than_its_ttl(subject: &Su
 
 /// Waiters keep their order for as long as the holder renews, without sending anything themselves.
 /// The first waits for over an hour in virtual time, and for over a minute in real time.
-pub async fn m3_waiters_keep_their_places_during_a_long_wait(subject: &Subject) {
+pub(crate) async fn m3_waiters_keep_their_places_during_a_long_wait(subject: &Subject) {
     if subject.lacks_optional(Capability::Queue) || subject.takes_minutes() {
         return;
     }
@@ -370,7 +370,7 @@ pub async fn m3_waiters_keep_their_places_during_a_long_wait(subject: &Subject) 
 }
 
 /// Each key has an independent queue.
-pub async fn m3_every_key_has_its_own_queue(subject: &Subject) {
+pub(crate) async fn m3_every_key_has_its_own_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -390,7 +390,7 @@ pub async fn m3_every_key_has_its_own_queue(subject: &Subject) {
 
 /// A queue entry belongs to the owner, so another lock for the same claim can cancel it or confirm
 /// its grant.
-pub async fn e2_a_place_in_the_queue_belongs_to_the_owner(subject: &Subject) {
+pub(crate) async fn e2_a_place_in_the_queue_belongs_to_the_owner(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }

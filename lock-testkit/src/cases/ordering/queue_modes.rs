@@ -34,7 +34,7 @@ fn lacks_permits_that_queue(subject: &Subject) -> bool {
 }
 
 /// A reader waits behind a writer that queued earlier, even though only readers hold the key.
-pub async fn m3_a_reader_goes_behind_a_waiting_writer(subject: &Subject) {
+pub(crate) async fn m3_a_reader_goes_behind_a_waiting_writer(subject: &Subject) {
     if lacks_readers_that_queue(subject) {
         return;
     }
@@ -53,7 +53,7 @@ pub async fn m3_a_reader_goes_behind_a_waiting_writer(subject: &Subject) {
 }
 
 /// One release grants the key to all readers at the head of the queue, up to the next writer.
-pub async fn m3_bm3_readers_at_the_head_enter_together(subject: &Subject) {
+pub(crate) async fn m3_bm3_readers_at_the_head_enter_together(subject: &Subject) {
     if lacks_readers_that_queue(subject) || is_too_slow(subject, 4) {
         return;
     }
@@ -86,7 +86,7 @@ pub async fn m3_bm3_readers_at_the_head_enter_together(subject: &Subject) {
 }
 
 /// When a waiting writer gives up, the readers behind it join the current readers.
-pub async fn m3_bp5_readers_enter_when_the_writer_before_them_gives_up(subject: &Subject) {
+pub(crate) async fn m3_bp5_readers_enter_when_the_writer_before_them_gives_up(subject: &Subject) {
     if lacks_readers_that_queue(subject) || is_too_slow(subject, 2) {
         return;
     }
@@ -109,7 +109,7 @@ pub async fn m3_bp5_readers_enter_when_the_writer_before_them_gives_up(subject: 
 
 /// A writer that died in the queue delays the readers behind it by at most one confirmation window
 /// after the key is released.
-pub async fn m3_bp5_a_dead_writer_keeps_readers_waiting_for_one_window(subject: &Subject) {
+pub(crate) async fn m3_bp5_a_dead_writer_keeps_readers_waiting_for_one_window(subject: &Subject) {
     if lacks_readers_that_queue(subject) {
         return;
     }
@@ -125,7 +125,7 @@ pub async fn m3_bp5_a_dead_writer_keeps_readers_waiting_for_one_window(subject: 
 }
 
 /// A reader that does not confirm its grant by the queue blocks others for at most one window.
-pub async fn m2_bp5_a_dead_reader_holds_a_writer_up_for_one_window(subject: &Subject) {
+pub(crate) async fn m2_bp5_a_dead_reader_holds_a_writer_up_for_one_window(subject: &Subject) {
     if lacks_readers_that_queue(subject) || is_too_slow(subject, 2) {
         return;
     }
@@ -149,7 +149,7 @@ pub async fn m2_bp5_a_dead_reader_holds_a_writer_up_for_one_window(subject: &Sub
 
 /// Permits are granted in arrival order: up to the limit when an exclusive holder releases, and
 /// then one per released permit.
-pub async fn m3_p1_permits_are_granted_in_the_order_of_arrival(subject: &Subject) {
+pub(crate) async fn m3_p1_permits_are_granted_in_the_order_of_arrival(subject: &Subject) {
     if lacks_permits_that_queue(subject) || is_too_slow(subject, 2) {
         return;
     }
@@ -176,7 +176,7 @@ pub async fn m3_p1_permits_are_granted_in_the_order_of_arrival(subject: &Subject
 }
 
 /// Permit claims do not overtake an earlier exclusive claim, so it cannot be starved.
-pub async fn m3_p4_a_permit_goes_behind_a_waiting_exclusive_claim(subject: &Subject) {
+pub(crate) async fn m3_p4_a_permit_goes_behind_a_waiting_exclusive_claim(subject: &Subject) {
     if lacks_permits_that_queue(subject) {
         return;
     }
@@ -194,7 +194,7 @@ pub async fn m3_p4_a_permit_goes_behind_a_waiting_exclusive_claim(subject: &Subj
 }
 
 /// Once a permit expires, the next attempt by any owner grants it to the head of the queue.
-pub async fn m3_p1_an_expired_permit_goes_to_the_head_of_the_queue(subject: &Subject) {
+pub(crate) async fn m3_p1_an_expired_permit_goes_to_the_head_of_the_queue(subject: &Subject) {
     if lacks_permits_that_queue(subject) {
         return;
     }
@@ -212,7 +212,7 @@ pub async fn m3_p1_an_expired_permit_goes_to_the_head_of_the_queue(subject: &Sub
 }
 
 /// A writer is granted the key even under a steady stream of readers.
-pub async fn m3_bm4_a_writer_gets_in_under_a_stream_of_readers(subject: &Subject) {
+pub(crate) async fn m3_bm4_a_writer_gets_in_under_a_stream_of_readers(subject: &Subject) {
     if lacks_readers_that_queue(subject) {
         return;
     }
@@ -259,7 +259,7 @@ async fn stream(subject: &Subject, key: &LockKey, fairness: Fairness) {
 }
 
 /// Readers in one client that are waiting for a writer are granted the key together.
-pub async fn m3_bm3_the_readers_of_one_client_enter_together(subject: &Subject) {
+pub(crate) async fn m3_bm3_the_readers_of_one_client_enter_together(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }

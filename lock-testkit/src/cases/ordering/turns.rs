@@ -56,7 +56,7 @@ async fn order_of_service(subject: &Subject, fairness: Fairness) -> Vec<usize> {
 }
 
 /// Under [`Fairness::Fifo`], waiters from several clients are served in arrival order.
-pub async fn m3_fifo_serves_all_clients_in_the_order_of_arrival(subject: &Subject) {
+pub(crate) async fn m3_fifo_serves_all_clients_in_the_order_of_arrival(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -71,7 +71,7 @@ pub async fn m3_fifo_serves_all_clients_in_the_order_of_arrival(subject: &Subjec
 
 /// Under [`Fairness::Turns`], each client serves its own waiters in arrival order, and none is
 /// starved.
-pub async fn m3_turns_serve_each_client_in_the_order_of_arrival(subject: &Subject) {
+pub(crate) async fn m3_turns_serve_each_client_in_the_order_of_arrival(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -87,7 +87,7 @@ pub async fn m3_turns_serve_each_client_in_the_order_of_arrival(subject: &Subjec
 }
 
 /// A client that always has waiters does not keep another client out for more than a turn.
-pub async fn m3_a_busy_client_lets_others_have_their_turn(subject: &Subject) {
+pub(crate) async fn m3_a_busy_client_lets_others_have_their_turn(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -157,7 +157,7 @@ pub async fn m3_a_busy_client_lets_others_have_their_turn(subject: &Subject) {
 }
 
 /// A waiter that is cancelled at the head of the queue is skipped immediately.
-pub async fn g5_bp5_a_cancelled_waiter_at_the_head_is_passed_over(subject: &Subject) {
+pub(crate) async fn g5_bp5_a_cancelled_waiter_at_the_head_is_passed_over(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -199,7 +199,7 @@ pub async fn g5_bp5_a_cancelled_waiter_at_the_head_is_passed_over(subject: &Subj
 
 /// A client that misses all its notifications is skipped within one confirmation window, and still
 /// gets the key eventually.
-pub async fn n1_bp5_a_client_that_hears_nothing_is_served_later(subject: &Subject) {
+pub(crate) async fn n1_bp5_a_client_that_hears_nothing_is_served_later(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -233,7 +233,7 @@ pub async fn n1_bp5_a_client_that_hears_nothing_is_served_later(subject: &Subjec
 }
 
 /// A waiter without permission to queue falls back to polling.
-pub async fn w3_a_waiter_that_may_not_queue_polls(subject: &Subject) {
+pub(crate) async fn w3_a_waiter_that_may_not_queue_polls(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }

@@ -145,7 +145,7 @@ fn key_for(path: GrantPath, subject: &Subject) -> LockKey {
 }
 
 /// A lease with the minimum TTL is granted and expires promptly.
-pub async fn t1_bl10_the_shortest_ttl_ends_whatever_granted_it(subject: &Subject) {
+pub(crate) async fn t1_bl10_the_shortest_ttl_ends_whatever_granted_it(subject: &Subject) {
     let shortest = subject.provider().info().ttls().start().as_duration();
     if shortest > subject.units(2) {
         return subject.skip(SkipKind::Inconclusive, "the provider's minimum TTL is too long");
@@ -167,7 +167,7 @@ pub async fn t1_bl10_the_shortest_ttl_ends_whatever_granted_it(subject: &Subject
 
 /// A lease with the maximum TTL lasts that long, as reported by rejected attempts and by
 /// inspection.
-pub async fn t1_the_longest_ttl_is_kept_whatever_granted_it(subject: &Subject) {
+pub(crate) async fn t1_the_longest_ttl_is_kept_whatever_granted_it(subject: &Subject) {
     let longest = subject.provider().info().ttls().end().as_duration();
     together(paths(subject).into_iter().map(async |path| {
         let key = key_for(path, subject);
@@ -200,7 +200,7 @@ pub async fn t1_the_longest_ttl_is_kept_whatever_granted_it(subject: &Subject) {
 }
 
 /// A TTL is not rounded down to whole seconds or tenths of a second.
-pub async fn t1_bl11_no_part_of_a_ttl_is_lost_whatever_granted_it(subject: &Subject) {
+pub(crate) async fn t1_bl11_no_part_of_a_ttl_is_lost_whatever_granted_it(subject: &Subject) {
     let ttl = subject.units(3) / 2 + Duration::from_millis(399);
     together(paths(subject).into_iter().map(async |path| {
         let key = key_for(path, subject);
@@ -226,7 +226,7 @@ pub async fn t1_bl11_no_part_of_a_ttl_is_lost_whatever_granted_it(subject: &Subj
 }
 
 /// A renewal can switch between the maximum TTL and a short one, in both directions.
-pub async fn t2_bl6_renewing_replaces_the_longest_ttl_by_a_short_one(subject: &Subject) {
+pub(crate) async fn t2_bl6_renewing_replaces_the_longest_ttl_by_a_short_one(subject: &Subject) {
     let longest = *subject.provider().info().ttls().end();
     let short = Ttl::new(subject.units(1)).unwrap();
     let key = subject.key("k");
@@ -263,7 +263,7 @@ pub async fn t2_bl6_renewing_replaces_the_longest_ttl_by_a_short_one(subject: &S
 
 /// Metadata round-trips unchanged and replaces the previous holder's, whether it is empty, of the
 /// maximum length, or of a kind that storage tends to rewrite.
-pub async fn i1_bl5_a_note_of_any_length_comes_back_whatever_granted_it(subject: &Subject) {
+pub(crate) async fn i1_bl5_a_note_of_any_length_comes_back_whatever_granted_it(subject: &Subject) {
     if subject.lacks(Capability::Metadata) || subject.lacks(Capability::Inspect) {
         return;
     }
@@ -296,7 +296,7 @@ pub async fn i1_bl5_a_note_of_any_length_comes_back_whatever_granted_it(subject:
 }
 
 /// All-zero and all-one owner tokens work like any other, for every operation.
-pub async fn e3_owners_of_equal_bits_are_owners_like_others(subject: &Subject) {
+pub(crate) async fn e3_owners_of_equal_bits_are_owners_like_others(subject: &Subject) {
     let keys = ["attempt", "hand-over", "queue"].map(|name| subject.key(name));
     for bits in [[0; 16], [u8::MAX; 16]] {
         let owner = OwnerToken::from_bits(bits);
@@ -374,7 +374,7 @@ async fn assert_only_holder(subject: &Subject, lock: &Handle) {
 }
 
 /// A floor at or below the key's last token has no effect, since the next token is greater anyway.
-pub async fn f1_q1_a_floor_that_is_reached_already_changes_nothing(subject: &Subject) {
+pub(crate) async fn f1_q1_a_floor_that_is_reached_already_changes_nothing(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
@@ -416,7 +416,7 @@ pub async fn f1_q1_a_floor_that_is_reached_already_changes_nothing(subject: &Sub
 }
 
 /// The store may honour or ignore a floor that is far ahead, but later tokens must keep increasing.
-pub async fn f1_q1_a_floor_far_ahead_uses_no_numbers_up(subject: &Subject) {
+pub(crate) async fn f1_q1_a_floor_far_ahead_uses_no_numbers_up(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
@@ -455,7 +455,7 @@ pub async fn f1_q1_a_floor_far_ahead_uses_no_numbers_up(subject: &Subject) {
 
 /// A token can be raised to the maximum, and the next grant still gets a greater one. The store may
 /// run out of tokens after that, but never reuses one.
-pub async fn f1_q1_a_raise_to_the_largest_leaves_a_number(subject: &Subject) {
+pub(crate) async fn f1_q1_a_raise_to_the_largest_leaves_a_number(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }

@@ -34,7 +34,7 @@ fn on_keys(subject: &Subject, count: usize) -> Vec<Handle> {
 
 /// Two thousand keys (fewer on a slow store) can be held concurrently, each until its owner
 /// releases it.
-pub async fn e1_2000_leases_at_once_are_all_kept(subject: &Subject) {
+pub(crate) async fn e1_2000_leases_at_once_are_all_kept(subject: &Subject) {
     let count = many(subject, 2_000);
     let hour = Duration::from_secs(60 * 60).min(subject.ttls()[1]);
     let key = |number| subject.key(&format!("k{number}"));
@@ -51,7 +51,7 @@ pub async fn e1_2000_leases_at_once_are_all_kept(subject: &Subject) {
 }
 
 /// Five hundred undone owners of one key (fewer on a slow store) are all rejected.
-pub async fn u1_500_undone_owners_of_one_key_are_all_remembered(subject: &Subject) {
+pub(crate) async fn u1_500_undone_owners_of_one_key_are_all_remembered(subject: &Subject) {
     // Each of the two checks below takes as long again, and both must finish before the first
     // tombstone expires.
     let began = subject.clock().now();
@@ -70,7 +70,7 @@ pub async fn u1_500_undone_owners_of_one_key_are_all_remembered(subject: &Subjec
 }
 
 /// On each of two hundred keys, an undone owner is rejected and another owner is granted the key.
-pub async fn u1_an_undone_owner_of_each_of_200_keys_is_remembered(subject: &Subject) {
+pub(crate) async fn u1_an_undone_owner_of_each_of_200_keys_is_remembered(subject: &Subject) {
     if subject.is_too_slow_for_tombstones() {
         return;
     }
@@ -81,7 +81,7 @@ pub async fn u1_an_undone_owner_of_each_of_200_keys_is_remembered(subject: &Subj
 }
 
 /// After two hundred renewals, a lease has its original token and the TTL of the last renewal.
-pub async fn t2_bl8_200_renewals_leave_one_ttl_and_one_token(subject: &Subject) {
+pub(crate) async fn t2_bl8_200_renewals_leave_one_ttl_and_one_token(subject: &Subject) {
     let lock = subject.lock(&subject.key("k"), subject.long());
     let token = grant(&lock).await;
     let ttl = lock.claim().ttl();
@@ -109,7 +109,7 @@ async fn all_queue(locks: Vec<Handle>) -> Vec<(Handle, Subscription)> {
 }
 
 /// A hundred waiters are served in arrival order, and retrying does not change a waiter's position.
-pub async fn m3_100_waiters_are_served_in_the_order_of_arrival(subject: &Subject) {
+pub(crate) async fn m3_100_waiters_are_served_in_the_order_of_arrival(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -185,7 +185,7 @@ async fn await_turn(lock: &Handle, subscription: &mut Subscription) {
 
 /// A hundred undone waiters leave nothing in the queue, so the key is free as soon as it is
 /// released.
-pub async fn u1_bp5_100_waiters_that_leave_are_in_nobodys_way(subject: &Subject) {
+pub(crate) async fn u1_bp5_100_waiters_that_leave_are_in_nobodys_way(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -220,7 +220,7 @@ pub async fn u1_bp5_100_waiters_that_leave_are_in_nobodys_way(subject: &Subject)
 
 /// With a hundred subscribers on one key, its release is signalled and the first to be notified can
 /// acquire it.
-pub async fn n1_bp4_100_that_listen_for_one_key_hear_of_its_release(subject: &Subject) {
+pub(crate) async fn n1_bp4_100_that_listen_for_one_key_hear_of_its_release(subject: &Subject) {
     if subject.lacks(Capability::Hints) {
         return;
     }

@@ -1,6 +1,6 @@
 //! Cases that check many guarantees at once, over a range of inputs.
 
-pub mod every_grant;
-pub mod extremes;
-pub mod large_numbers;
-pub mod schedules;
+pub(crate) mod every_grant;
+pub(crate) mod extremes;
+pub(crate) mod large_numbers;
+pub(crate) mod schedules;

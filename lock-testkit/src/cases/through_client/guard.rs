@@ -15,7 +15,7 @@ use crate::subject::Subject;
 fn assert_usable_everywhere<T: Send + Sync + 'static>(_: &T) {}
 
 /// A guard reports the key, token and metadata that it was acquired with.
-pub async fn bl5_a_guard_reports_what_it_was_asked_for(subject: &Subject) {
+pub(crate) async fn bl5_a_guard_reports_what_it_was_asked_for(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let token = OwnerToken::mint().unwrap();
@@ -61,7 +61,7 @@ pub async fn bl5_a_guard_reports_what_it_was_asked_for(subject: &Subject) {
 }
 
 /// An idle guard stops reporting the lock as held before the store can grant it to another owner.
-pub async fn g1_a_held_lock_is_let_go_before_another_can_have_it(subject: &Subject) {
+pub(crate) async fn g1_a_held_lock_is_let_go_before_another_can_have_it(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let guard = client.lock(&key).ttl(subject.units(2)).no_renewal().acquire().await.unwrap();
@@ -94,7 +94,7 @@ pub async fn g1_a_held_lock_is_let_go_before_another_can_have_it(subject: &Subje
 
 /// Validity counts from before the request was sent, so a slow response to an acquisition or a
 /// renewal does not extend it.
-pub async fn g1_a_slow_answer_does_not_lengthen_a_lease(subject: &Subject) {
+pub(crate) async fn g1_a_slow_answer_does_not_lengthen_a_lease(subject: &Subject) {
     let (builder, faults) = subject.faulty_builder();
     let client = builder.request_timeout(subject.units(8)).build().unwrap();
     let slow = || Fault::DelayAnswer(subject.units(4));
@@ -126,7 +126,7 @@ pub async fn g1_a_slow_answer_does_not_lengthen_a_lease(subject: &Subject) {
 }
 
 /// A grant that arrives after its lease may have expired is discarded and undone.
-pub async fn g1_a_grant_that_comes_too_late_is_no_grant(subject: &Subject) {
+pub(crate) async fn g1_a_grant_that_comes_too_late_is_no_grant(subject: &Subject) {
     let (builder, faults) = subject.faulty_builder();
     let client = builder.request_timeout(subject.units(8)).build().unwrap();
     let key = subject.key("k");
@@ -144,7 +144,7 @@ pub async fn g1_a_grant_that_comes_too_late_is_no_grant(subject: &Subject) {
 }
 
 /// A manual renewal can move the deadline and the remaining time in either direction.
-pub async fn t2_bl6_a_guard_renews_by_hand(subject: &Subject) {
+pub(crate) async fn t2_bl6_a_guard_renews_by_hand(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let guard = client.lock(&key).ttl(subject.units(20)).no_renewal().acquire().await.unwrap();
@@ -196,7 +196,7 @@ pub async fn t2_bl6_a_guard_renews_by_hand(subject: &Subject) {
 
 /// A shortening renewal may have taken effect even though its response was lost, so the guard
 /// adopts the shorter deadline.
-pub async fn g1_a_shorter_renewal_that_is_lost_is_believed(subject: &Subject) {
+pub(crate) async fn g1_a_shorter_renewal_that_is_lost_is_believed(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let guard = client.lock(&key).ttl(subject.long()).acquire().await.unwrap();
@@ -225,7 +225,7 @@ pub async fn g1_a_shorter_renewal_that_is_lost_is_believed(subject: &Subject) {
 }
 
 /// A process that knows the key and the owner token can take over a lock without a gap.
-pub async fn a_detached_lock_is_resumed_elsewhere(subject: &Subject) {
+pub(crate) async fn a_detached_lock_is_resumed_elsewhere(subject: &Subject) {
     let key = subject.key("k");
     let here = subject.client();
     let guard = here.lock(&key).ttl(subject.long()).acquire().await.unwrap();
@@ -265,7 +265,7 @@ pub async fn a_detached_lock_is_resumed_elsewhere(subject: &Subject) {
 }
 
 /// Resuming a lock that is no longer held fails and does not affect the new holder.
-pub async fn resuming_a_lost_lock_takes_nothing(subject: &Subject) {
+pub(crate) async fn resuming_a_lost_lock_takes_nothing(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let unknown_owner = OwnerToken::mint().unwrap();
@@ -281,7 +281,7 @@ pub async fn resuming_a_lost_lock_takes_nothing(subject: &Subject) {
 }
 
 /// A forgotten lock keeps others out until it expires.
-pub async fn a_forgotten_lock_stays_until_its_ttl(subject: &Subject) {
+pub(crate) async fn a_forgotten_lock_stays_until_its_ttl(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let ttl = subject.units(2);
@@ -297,7 +297,7 @@ pub async fn a_forgotten_lock_stays_until_its_ttl(subject: &Subject) {
 }
 
 /// `run` returns the work's result, even an error, and frees the key.
-pub async fn w3_bw14_run_returns_the_result_and_frees_the_key(subject: &Subject) {
+pub(crate) async fn w3_bw14_run_returns_the_result_and_frees_the_key(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
 
@@ -327,7 +327,7 @@ pub async fn w3_bw14_run_returns_the_result_and_frees_the_key(subject: &Subject)
 }
 
 /// A panic in the work propagates to the caller and frees the key.
-pub async fn g5_bw14_a_panic_in_run_reaches_the_caller_and_frees_the_key(subject: &Subject) {
+pub(crate) async fn g5_bw14_a_panic_in_run_reaches_the_caller_and_frees_the_key(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let running = {
@@ -343,7 +343,7 @@ pub async fn g5_bw14_a_panic_in_run_reaches_the_caller_and_frees_the_key(subject
 }
 
 /// When the lock is lost, `run` drops the work and reports the loss.
-pub async fn g2_bw14_run_drops_the_work_when_the_lock_is_lost(subject: &Subject) {
+pub(crate) async fn g2_bw14_run_drops_the_work_when_the_lock_is_lost(subject: &Subject) {
     struct OnDrop(Arc<AtomicBool>);
     impl Drop for OnDrop {
         fn drop(&mut self) {
@@ -384,7 +384,7 @@ fn assert_lost(error: &Error, key: &LockKey) {
 
 /// Work that outlives its lease without yielding cannot be cancelled. Its result is discarded,
 /// because another owner may have held the lock in the meantime.
-pub async fn g4_bw14_work_that_outlives_its_lease_has_no_result(subject: &Subject) {
+pub(crate) async fn g4_bw14_work_that_outlives_its_lease_has_no_result(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let ttl = subject.units(1);
@@ -400,7 +400,7 @@ pub async fn g4_bw14_work_that_outlives_its_lease_has_no_result(subject: &Subjec
 }
 
 /// `max_hold` ends a lock that would otherwise be renewed forever.
-pub async fn g2_bw12_max_hold_ends_a_hold_that_is_renewed(subject: &Subject) {
+pub(crate) async fn g2_bw12_max_hold_ends_a_hold_that_is_renewed(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let limit = subject.units(6);
@@ -442,7 +442,7 @@ pub async fn g2_bw12_max_hold_ends_a_hold_that_is_renewed(subject: &Subject) {
 
 /// A TTL within the safety margins is rejected. A longer one either works or fails with a clear
 /// reason.
-pub async fn g1_bw13_tiny_ttls_are_refused_or_work(subject: &Subject) {
+pub(crate) async fn g1_bw13_tiny_ttls_are_refused_or_work(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
 

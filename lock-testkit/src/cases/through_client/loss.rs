@@ -13,7 +13,7 @@ use crate::subject::Subject;
 
 /// Without renewal, the loss is reported before the deadline, which in turn comes before the TTL
 /// runs out.
-pub async fn g2_a_lease_that_is_not_renewed_is_reported_lost_in_time(subject: &Subject) {
+pub(crate) async fn g2_a_lease_that_is_not_renewed_is_reported_lost_in_time(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let ttl = subject.units(2);
@@ -55,7 +55,7 @@ pub async fn g2_a_lease_that_is_not_renewed_is_reported_lost_in_time(subject: &S
 }
 
 /// Once a lock is lost, every later call reports it immediately.
-pub async fn g2_bw9_a_late_subscriber_learns_of_the_loss(subject: &Subject) {
+pub(crate) async fn g2_bw9_a_late_subscriber_learns_of_the_loss(subject: &Subject) {
     let client = subject.client();
     let guard =
         client.lock(subject.key("k")).ttl(subject.units(1)).no_renewal().acquire().await.unwrap();
@@ -87,7 +87,7 @@ pub async fn g2_bw9_a_late_subscriber_learns_of_the_loss(subject: &Subject) {
 }
 
 /// A release is not reported as a loss, and it wakes the tasks that are waiting for one.
-pub async fn g2_bw7_a_release_is_no_loss(subject: &Subject) {
+pub(crate) async fn g2_bw7_a_release_is_no_loss(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let guard = client.lock(&key).acquire().await.unwrap();
@@ -119,7 +119,7 @@ pub async fn g2_bw7_a_release_is_no_loss(subject: &Subject) {
 }
 
 /// Once the backend reports that another owner has the lock, it is lost permanently.
-pub async fn g2_bw8_a_stolen_lock_is_lost_at_the_next_renewal(subject: &Subject) {
+pub(crate) async fn g2_bw8_a_stolen_lock_is_lost_at_the_next_renewal(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let ttl = subject.units(6);
@@ -149,7 +149,7 @@ pub async fn g2_bw8_a_stolen_lock_is_lost_at_the_next_renewal(subject: &Subject)
 
 /// A lock that was released and reacquired is a different lock, even under the same owner token, so
 /// the original guard has lost it.
-pub async fn g2_bw6_a_lock_that_was_taken_again_in_between_is_lost(subject: &Subject) {
+pub(crate) async fn g2_bw6_a_lock_that_was_taken_again_in_between_is_lost(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
     }
@@ -181,7 +181,7 @@ pub async fn g2_bw6_a_lock_that_was_taken_again_in_between_is_lost(subject: &Sub
 }
 
 /// A loss triggers the cancellation token, for both early and late subscribers.
-pub async fn g2_the_cancellation_token_fires_on_loss_alone(subject: &Subject) {
+pub(crate) async fn g2_the_cancellation_token_fires_on_loss_alone(subject: &Subject) {
     let client = subject.client();
     let guard =
         client.lock(subject.key("k")).ttl(subject.units(1)).no_renewal().acquire().await.unwrap();
@@ -202,7 +202,7 @@ async fn renewed_guard(subject: &Subject, client: &lock_core::LockClient) -> Loc
 }
 
 /// Temporary renewal failures are reported as a risk, and the lock survives them.
-pub async fn g3_bw1_renewals_that_fail_for_a_while_are_survived(subject: &Subject) {
+pub(crate) async fn g3_bw1_renewals_that_fail_for_a_while_are_survived(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let guard = renewed_guard(subject, &client).await;
 
@@ -228,7 +228,7 @@ pub async fn g3_bw1_renewals_that_fail_for_a_while_are_survived(subject: &Subjec
 
 /// If the backend stays unreachable, the lock is reported lost at the safety margin: after it was
 /// at risk and before its deadline.
-pub async fn g2_bw2_an_unreachable_backend_is_a_loss_at_the_margin(subject: &Subject) {
+pub(crate) async fn g2_bw2_an_unreachable_backend_is_a_loss_at_the_margin(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let guard = renewed_guard(subject, &client).await;
 
@@ -267,7 +267,7 @@ pub async fn g2_bw2_an_unreachable_backend_is_a_loss_at_the_margin(subject: &Sub
 }
 
 /// A single lost response does not lose the lock.
-pub async fn g3_bw3_one_lost_answer_is_no_loss(subject: &Subject) {
+pub(crate) async fn g3_bw3_one_lost_answer_is_no_loss(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let guard = renewed_guard(subject, &client).await;
     faults.next(Verb::Renew, 1, Fault::LoseAnswer);
@@ -280,7 +280,7 @@ pub async fn g3_bw3_one_lost_answer_is_no_loss(subject: &Subject) {
 }
 
 /// A renewal that panics counts as failed. The process survives, and the next renewal still runs.
-pub async fn g3_bw4_a_panicking_renewal_is_a_failure_not_the_end(subject: &Subject) {
+pub(crate) async fn g3_bw4_a_panicking_renewal_is_a_failure_not_the_end(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     // The lease is long, because a panic that prints a backtrace can take many seconds.
     let acquire = client.lock(subject.key("k")).ttl(subject.long()).renew_every(subject.units(4));
@@ -304,7 +304,7 @@ pub async fn g3_bw4_a_panicking_renewal_is_a_failure_not_the_end(subject: &Subje
 }
 
 /// Renewing manually does not start a second renewal task.
-pub async fn bw16_a_lock_has_one_renewal_task(subject: &Subject) {
+pub(crate) async fn bw16_a_lock_has_one_renewal_task(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let ttl = subject.units(12);
     let acquire = client.lock(subject.key("k")).ttl(ttl).renew_every(subject.units(2));

@@ -1,6 +1,6 @@
 //! The client's guarantees for holding and waiting, on top of the store (G, W).
 
-pub mod guard;
-pub mod loss;
-pub mod release;
-pub mod waiting;
+pub(crate) mod guard;
+pub(crate) mod loss;
+pub(crate) mod release;
+pub(crate) mod waiting;

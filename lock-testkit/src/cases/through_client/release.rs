@@ -11,7 +11,7 @@ use crate::cases::support::{elapsed, expect_not_held, expect_same, grant, poll_a
 use crate::subject::Subject;
 
 /// A failed release returns the guard, which no longer counts as held but can be released again.
-pub async fn g4_bl15_a_failed_release_hands_the_guard_back(subject: &Subject) {
+pub(crate) async fn g4_bl15_a_failed_release_hands_the_guard_back(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let guard = client.lock(&key).acquire().await.unwrap();
@@ -36,7 +36,7 @@ pub async fn g4_bl15_a_failed_release_hands_the_guard_back(subject: &Subject) {
 }
 
 /// A release reaches the backend even if its caller is cancelled.
-pub async fn g4_bl16_a_cancelled_release_goes_on(subject: &Subject) {
+pub(crate) async fn g4_bl16_a_cancelled_release_goes_on(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     for polls in 0..4 {
         let key = subject.key(&format!("k{polls}"));
@@ -63,7 +63,7 @@ pub async fn g4_bl16_a_cancelled_release_goes_on(subject: &Subject) {
 
 /// No renewal is sent once a release has started, and one already in flight does not revive the
 /// lease.
-pub async fn g4_bw5_nothing_is_sent_after_a_release(subject: &Subject) {
+pub(crate) async fn g4_bw5_nothing_is_sent_after_a_release(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     for round in subject.rounds(50) {
         let key = subject.key(&format!("k{round}"));
@@ -103,7 +103,7 @@ pub async fn g4_bw5_nothing_is_sent_after_a_release(subject: &Subject) {
 }
 
 /// A release whose response is lost can be retried without affecting the next holder.
-pub async fn g4_bl14_a_release_whose_answer_is_lost_can_be_repeated(subject: &Subject) {
+pub(crate) async fn g4_bl14_a_release_whose_answer_is_lost_can_be_repeated(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let guard = client.lock(&key).acquire().await.unwrap();
@@ -122,7 +122,7 @@ pub async fn g4_bl14_a_release_whose_answer_is_lost_can_be_repeated(subject: &Su
 
 /// Releasing an expired lock reports the loss, returns no guard, and does not affect the next
 /// holder.
-pub async fn g4_releasing_a_lock_whose_lease_has_ended_says_lost(subject: &Subject) {
+pub(crate) async fn g4_releasing_a_lock_whose_lease_has_ended_says_lost(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let ttl = subject.units(2);
@@ -149,7 +149,7 @@ pub async fn g4_releasing_a_lock_whose_lease_has_ended_says_lost(subject: &Subje
 }
 
 /// A release reports a loss that was detected earlier, whatever the backend responds.
-pub async fn g4_releasing_a_lock_whose_loss_was_noticed_says_lost(subject: &Subject) {
+pub(crate) async fn g4_releasing_a_lock_whose_loss_was_noticed_says_lost(subject: &Subject) {
     for fault in [None, Some(Fault::unavailable()), Some(Fault::LoseAnswer)] {
         let (client, faults) = subject.faulty_client();
         let key = subject.key("k");
@@ -180,7 +180,7 @@ pub async fn g4_releasing_a_lock_whose_loss_was_noticed_says_lost(subject: &Subj
 
 /// After a release with no response, `NotHeld` on the retry counts as success only if the first
 /// request was sent before the lease expired. Otherwise another owner may have held the key.
-pub async fn g4_a_lost_answer_excuses_no_release_after_the_deadline(subject: &Subject) {
+pub(crate) async fn g4_a_lost_answer_excuses_no_release_after_the_deadline(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let ttl = subject.units(2);
@@ -207,7 +207,7 @@ pub async fn g4_a_lost_answer_excuses_no_release_after_the_deadline(subject: &Su
 
 /// If the first release request finds nothing to release, the lock is reported lost, unless the
 /// driver may have sent that request twice.
-pub async fn g4_releasing_what_another_has_released_says_lost(subject: &Subject) {
+pub(crate) async fn g4_releasing_what_another_has_released_says_lost(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let guard = client.lock(&key).acquire().await.unwrap();
@@ -228,7 +228,7 @@ pub async fn g4_releasing_what_another_has_released_says_lost(subject: &Subject)
 }
 
 /// `run` discards the result if its release finds that the lock was lost.
-pub async fn g4_run_has_no_result_when_the_release_finds_a_loss(subject: &Subject) {
+pub(crate) async fn g4_run_has_no_result_when_the_release_finds_a_loss(subject: &Subject) {
     if subject.provider().info().may_resend() {
         return subject
             .unsupported("the driver may resend a release, so its response proves nothing");
@@ -251,7 +251,7 @@ pub async fn g4_run_has_no_result_when_the_release_finds_a_loss(subject: &Subjec
 }
 
 /// Dropping a guard frees the key and stops its renewals.
-pub async fn g5_bw10_a_dropped_guard_frees_the_key(subject: &Subject) {
+pub(crate) async fn g5_bw10_a_dropped_guard_frees_the_key(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let acquire = client.lock(&key).renew_every(subject.units(1) / 10);
@@ -273,7 +273,7 @@ pub async fn g5_bw10_a_dropped_guard_frees_the_key(subject: &Subject) {
 }
 
 /// A guard dropped on a thread without a runtime also frees the key.
-pub async fn g5_a_guard_dropped_off_the_runtime_frees_the_key(subject: &Subject) {
+pub(crate) async fn g5_a_guard_dropped_off_the_runtime_frees_the_key(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let guard = client.lock(&key).acquire().await.unwrap();
@@ -284,7 +284,7 @@ pub async fn g5_a_guard_dropped_off_the_runtime_frees_the_key(subject: &Subject)
 }
 
 /// If an acquisition takes effect but its response is lost, the same call retries and succeeds.
-pub async fn u1_bl17_an_acquisition_whose_answer_is_lost_is_repeated(subject: &Subject) {
+pub(crate) async fn u1_bl17_an_acquisition_whose_answer_is_lost_is_repeated(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     faults.next(Verb::TryAcquire, 2, Fault::LoseAnswer);
@@ -298,7 +298,7 @@ pub async fn u1_bl17_an_acquisition_whose_answer_is_lost_is_repeated(subject: &S
 }
 
 /// An acquisition that gives up after a lost response leaves nothing locked.
-pub async fn u1_bl17_giving_up_after_a_lost_answer_undoes_the_grant(subject: &Subject) {
+pub(crate) async fn u1_bl17_giving_up_after_a_lost_answer_undoes_the_grant(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     faults.next(Verb::TryAcquire, 1, Fault::LoseAnswer);
@@ -314,7 +314,7 @@ fn within_a_tombstone(subject: &Subject) -> Duration {
 }
 
 /// A request that arrives after its caller timed out and undid it does not acquire the key.
-pub async fn u1_bl18_a_late_request_after_a_time_out_takes_nothing(subject: &Subject) {
+pub(crate) async fn u1_bl18_a_late_request_after_a_time_out_takes_nothing(subject: &Subject) {
     let unit = within_a_tombstone(subject);
     let (builder, faults) = subject.faulty_builder();
     let client = builder.request_timeout(unit).build().unwrap();
@@ -332,7 +332,7 @@ pub async fn u1_bl18_a_late_request_after_a_time_out_takes_nothing(subject: &Sub
 
 /// A delayed request that arrives after its retry has acquired and released the lock does not
 /// acquire it again.
-pub async fn u1_bl18_a_late_copy_of_a_finished_acquisition_takes_nothing(subject: &Subject) {
+pub(crate) async fn u1_bl18_a_late_copy_of_a_finished_acquisition_takes_nothing(subject: &Subject) {
     let unit = within_a_tombstone(subject);
     let (builder, faults) = subject.faulty_builder();
     let client = builder.request_timeout(unit * 2).build().unwrap();
@@ -346,7 +346,7 @@ pub async fn u1_bl18_a_late_copy_of_a_finished_acquisition_takes_nothing(subject
 }
 
 /// An owner token that was released without being held is rejected immediately rather than retried.
-pub async fn u1_an_owner_token_that_was_undone_is_refused(subject: &Subject) {
+pub(crate) async fn u1_an_owner_token_that_was_undone_is_refused(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let token = OwnerToken::mint().unwrap();
@@ -362,7 +362,7 @@ pub async fn u1_an_owner_token_that_was_undone_is_refused(subject: &Subject) {
 }
 
 /// Wherever an acquisition is cancelled, the key is free soon afterwards, long before its TTL.
-pub async fn g5_bl18_an_acquisition_dropped_at_any_point_frees_the_key(subject: &Subject) {
+pub(crate) async fn g5_bl18_an_acquisition_dropped_at_any_point_frees_the_key(subject: &Subject) {
     let client = subject.client();
     for polls in 0..6 {
         for round in 0..10 {

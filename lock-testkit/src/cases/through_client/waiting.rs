@@ -14,7 +14,7 @@ use crate::cases::support::{each, elapsed, expect_held};
 use crate::subject::Subject;
 
 /// A waiter gets a key that is released while it waits.
-pub async fn w1_bl20_a_waiter_gets_a_key_that_is_released_in_time(subject: &Subject) {
+pub(crate) async fn w1_bl20_a_waiter_gets_a_key_that_is_released_in_time(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     // Hold the key from another client, because a release in the same client wakes the waiter
@@ -29,7 +29,7 @@ pub async fn w1_bl20_a_waiter_gets_a_key_that_is_released_in_time(subject: &Subj
 }
 
 /// A final attempt is made at the deadline, even if the backoff delay is longer.
-pub async fn w1_bl21_a_last_attempt_is_made_at_the_deadline(subject: &Subject) {
+pub(crate) async fn w1_bl21_a_last_attempt_is_made_at_the_deadline(subject: &Subject) {
     let (builder, faults) = subject.faulty_builder();
     faults.next(Verb::Subscribe, 1_000, Fault::MuteSubscription);
     let client = builder.retry(Backoff::fixed(subject.units(1_000))).build().unwrap();
@@ -64,7 +64,7 @@ pub async fn w1_bl21_a_last_attempt_is_made_at_the_deadline(subject: &Subject) {
 
 /// A wait ends at its deadline rather than a backoff delay later, and the error reports the
 /// attempts.
-pub async fn w1_bl22_a_wait_does_not_overshoot(subject: &Subject) {
+pub(crate) async fn w1_bl22_a_wait_does_not_overshoot(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let _holder = client.lock(&key).acquire().await.unwrap();
@@ -102,7 +102,7 @@ pub async fn w1_bl22_a_wait_does_not_overshoot(subject: &Subject) {
 
 /// Even the first attempt of a bounded wait times out soon after the deadline: within half a second
 /// while the backend's latency is unknown, and sooner once it has responded quickly.
-pub async fn w1_a_wait_for_a_frozen_backend_ends_soon_after_its_deadline(subject: &Subject) {
+pub(crate) async fn w1_a_wait_for_a_frozen_backend_ends_soon_after_its_deadline(subject: &Subject) {
     let (builder, faults) = subject.faulty_builder();
     let client = builder.request_timeout(subject.units(60)).build().unwrap();
     let wait = Duration::from_millis(300);
@@ -130,7 +130,7 @@ pub async fn w1_a_wait_for_a_frozen_backend_ends_soon_after_its_deadline(subject
 }
 
 /// The final attempt gets as long as the backend needs, so a key that was free in time is granted.
-pub async fn w1_a_slow_backend_answers_the_last_attempt(subject: &Subject) {
+pub(crate) async fn w1_a_slow_backend_answers_the_last_attempt(subject: &Subject) {
     // The grace period is at most one second (guarantee W1), and includes the delay injected below.
     if subject.latency() > Duration::from_millis(750) {
         return subject
@@ -159,7 +159,7 @@ pub async fn w1_a_slow_backend_answers_the_last_attempt(subject: &Subject) {
 
 /// A final attempt with no response does not prove that the key was still held, so the error says
 /// only what is known.
-pub async fn w3_a_last_attempt_without_an_answer_is_reported_as_that(subject: &Subject) {
+pub(crate) async fn w3_a_last_attempt_without_an_answer_is_reported_as_that(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let _holder = subject.client().lock(&key).acquire().await.unwrap();
@@ -184,7 +184,7 @@ pub async fn w3_a_last_attempt_without_an_answer_is_reported_as_that(subject: &S
 }
 
 /// The TTL starts at the grant, so a long wait does not reduce it.
-pub async fn t1_bl23_waiting_does_not_shorten_the_lease(subject: &Subject) {
+pub(crate) async fn t1_bl23_waiting_does_not_shorten_the_lease(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let holder = subject.client().lock(&key).acquire().await.unwrap();
@@ -203,7 +203,7 @@ pub async fn t1_bl23_waiting_does_not_shorten_the_lease(subject: &Subject) {
 }
 
 /// A waiter retries as soon as the holder's lease expires.
-pub async fn w1_an_expired_holder_is_succeeded_at_once(subject: &Subject) {
+pub(crate) async fn w1_an_expired_holder_is_succeeded_at_once(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     client.lock(&key).ttl(subject.units(2)).acquire().await.unwrap().forget();
@@ -226,7 +226,7 @@ pub async fn w1_an_expired_holder_is_succeeded_at_once(subject: &Subject) {
 
 /// Contention, a timeout, cancellation and exhausted retries produce distinguishable errors, each
 /// reporting its attempts.
-pub async fn w3_bl41_each_way_to_give_up_has_its_own_kind(subject: &Subject) {
+pub(crate) async fn w3_bl41_each_way_to_give_up_has_its_own_kind(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let _holder = client.lock(&key).acquire().await.unwrap();
@@ -269,7 +269,7 @@ pub async fn w3_bl41_each_way_to_give_up_has_its_own_kind(subject: &Subject) {
 }
 
 /// An unreachable backend is reported as unavailable, with the cause, in bounded time.
-pub async fn w3_bl40_a_dead_backend_is_unavailable_not_contended(subject: &Subject) {
+pub(crate) async fn w3_bl40_a_dead_backend_is_unavailable_not_contended(subject: &Subject) {
     let (builder, faults) = subject.faulty_builder();
     let cause = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
     let dead = Error::new(ErrorKind::Unavailable, "gone").with_source(cause);
@@ -306,7 +306,7 @@ pub async fn w3_bl40_a_dead_backend_is_unavailable_not_contended(subject: &Subje
 }
 
 /// A permanent error from the backend ends the wait immediately.
-pub async fn w3_bl19_a_refusing_backend_ends_the_wait_at_once(subject: &Subject) {
+pub(crate) async fn w3_bl19_a_refusing_backend_ends_the_wait_at_once(subject: &Subject) {
     for kind in
         [ErrorKind::Denied, ErrorKind::Misconfigured, ErrorKind::Foreign, ErrorKind::Corrupt]
     {
@@ -324,7 +324,7 @@ pub async fn w3_bl19_a_refusing_backend_ends_the_wait_at_once(subject: &Subject)
 }
 
 /// An acquisition survives a transient failure.
-pub async fn w3_a_passing_failure_is_survived(subject: &Subject) {
+pub(crate) async fn w3_a_passing_failure_is_survived(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     faults.next(Verb::TryAcquire, 3, Fault::unavailable());
     let guard = client.lock(subject.key("k")).acquire().await.unwrap();
@@ -338,7 +338,7 @@ pub async fn w3_a_passing_failure_is_survived(subject: &Subject) {
 
 /// Two hundred waiters in one client each make a first and a final attempt, and in between cost the
 /// backend no more than a single waiter.
-pub async fn w2_bl42_200_waiters_do_not_flood_the_backend(subject: &Subject) {
+pub(crate) async fn w2_bl42_200_waiters_do_not_flood_the_backend(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let holder = subject.client().lock(&key).ttl(subject.long());
@@ -380,7 +380,7 @@ pub async fn w2_bl42_200_waiters_do_not_flood_the_backend(subject: &Subject) {
 
 /// Waiters in a client's local queue are served in turn, and a retry limit also applies while they
 /// are queued.
-pub async fn w2_every_waiter_in_line_is_served_or_gives_up_as_it_wished(subject: &Subject) {
+pub(crate) async fn w2_every_waiter_in_line_is_served_or_gives_up_as_it_wished(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let holder = client.lock(&key).acquire().await.unwrap();
@@ -403,7 +403,7 @@ pub async fn w2_every_waiter_in_line_is_served_or_gives_up_as_it_wished(subject:
 
 /// When the backend fails, all waiters in the local queue get the error together rather than one
 /// after another.
-pub async fn w3_a_dead_backend_is_reported_to_everybody_in_line(subject: &Subject) {
+pub(crate) async fn w3_a_dead_backend_is_reported_to_everybody_in_line(subject: &Subject) {
     let (builder, faults) = subject.faulty_builder();
     let client = builder.unavailable_after(subject.units(2)).build().unwrap();
     let key = subject.key("k");

@@ -47,12 +47,16 @@ pub fn subject(bug: Option<Bug>) -> Subject {
     let [expiring, planting, reading, cutting, stalling, losing, counting] =
         std::array::from_fn(|_| store.clone());
     Subject::new(store.clone())
-        .expects(
-            Capability::ALL
-                .iter()
-                .copied()
-                .filter(|one| !matches!(one, Capability::SharedLocks | Capability::Semaphores)),
-        )
+        .expects([
+            Capability::Fencing,
+            Capability::FencingFloor,
+            Capability::HandOver,
+            Capability::Hints,
+            Capability::Inspect,
+            Capability::Metadata,
+            Capability::Queue,
+            Capability::ServerClock,
+        ])
         .another(store.another())
         .neighbour(store.neighbour())
         .expire_with(move |key| {

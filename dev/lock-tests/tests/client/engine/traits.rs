@@ -12,7 +12,7 @@ fn pointers_and_decorators_preserve_capabilities() {
     let all = Capabilities::of(&store);
     assert_eq!(
         all,
-        Capability::KNOWN.iter().copied().chain([Capability::Values]).collect(),
+        lock_core::__private::CAPABILITIES.iter().copied().collect(),
         "the fake should have every capability"
     );
     assert_eq!(Capabilities::of(&Arc::new(store.clone())), all);

@@ -35,7 +35,7 @@ const SALT_LEN: usize = 15;
 ///
 /// Each seed generates one group of similar keys, and a round of consecutive seeds covers every
 /// kind of similarity. `LOCK_TESTKIT_SEED` sets the first seed, which is 0 by default.
-pub async fn k1_i2_similar_keys_are_never_confused(subject: &Subject) {
+pub(crate) async fn k1_i2_similar_keys_are_never_confused(subject: &Subject) {
     let rounds = match (subject.is_virtual(), Tier::current()) {
         (true, Tier::Full) => ROUNDS,
         (true, _) | (false, Tier::Full) => 2,

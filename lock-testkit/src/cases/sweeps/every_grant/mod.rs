@@ -8,7 +8,7 @@ use std::time::Duration;
 use lock_core::backend::{Attempt, Renewal, Signal, Subscription, Transfer, Ttl};
 use lock_core::{Capability, FencingToken, LockKey, Metadata};
 
-pub use self::succession::{
+pub(crate) use self::succession::{
     e1_f1_a_chain_of_hand_overs_leaves_one_holder,
     f1_i1_confirming_a_grant_of_the_queue_keeps_its_token,
     m3_bp5_a_waiter_without_a_subscription_holds_nobody_up,
@@ -93,7 +93,7 @@ async fn granted(subject: &Subject, path: GrantPath, key: &LockKey, ttl: Duratio
 
 /// However a key was granted, only its owner can acquire it again, renew it, release it or hand it
 /// over. The previous owner has no rights left.
-pub async fn e1_e3_every_kind_of_grant_belongs_to_its_owner_alone(subject: &Subject) {
+pub(crate) async fn e1_e3_every_kind_of_grant_belongs_to_its_owner_alone(subject: &Subject) {
     for path in GrantPath::all(subject) {
         let key = subject.key(&format!("{path:?}"));
         let Granted { lock, token, former, .. } =
@@ -170,7 +170,7 @@ pub async fn e1_e3_every_kind_of_grant_belongs_to_its_owner_alone(subject: &Subj
 
 /// However a key was granted, the lease expires after its own TTL and no sooner, and cannot be
 /// renewed afterwards.
-pub async fn t1_t2_every_kind_of_grant_ends_by_its_own_ttl(subject: &Subject) {
+pub(crate) async fn t1_t2_every_kind_of_grant_ends_by_its_own_ttl(subject: &Subject) {
     let ttl = subject.units(3);
     let mut all = Vec::new();
     for path in GrantPath::all(subject) {
@@ -194,7 +194,7 @@ pub async fn t1_t2_every_kind_of_grant_ends_by_its_own_ttl(subject: &Subject) {
 }
 
 /// However a key was granted, a renewal can both extend and shorten the lease.
-pub async fn t2_every_kind_of_grant_can_be_renewed_longer_and_shorter(subject: &Subject) {
+pub(crate) async fn t2_every_kind_of_grant_can_be_renewed_longer_and_shorter(subject: &Subject) {
     let mut all = Vec::new();
     for path in GrantPath::all(subject) {
         let key = subject.key(&format!("{path:?}"));
@@ -236,7 +236,7 @@ pub async fn t2_every_kind_of_grant_can_be_renewed_longer_and_shorter(subject: &
 }
 
 /// However a key was granted, its token is greater than all earlier ones, including raised ones.
-pub async fn f1_every_kind_of_grant_has_a_larger_token(subject: &Subject) {
+pub(crate) async fn f1_every_kind_of_grant_has_a_larger_token(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
     }
@@ -278,7 +278,7 @@ pub async fn f1_every_kind_of_grant_has_a_larger_token(subject: &Subject) {
 
 /// Every acquiring operation rejects an undone owner, whether the key is free or held, and does not
 /// add it to the queue.
-pub async fn u1_m3_every_verb_that_acquires_refuses_an_undone_owner(subject: &Subject) {
+pub(crate) async fn u1_m3_every_verb_that_acquires_refuses_an_undone_owner(subject: &Subject) {
     for is_held in [false, true] {
         let key = subject.key(&format!("held {is_held}"));
         let holder = subject.lock(&key, subject.long());

@@ -10,7 +10,7 @@ use crate::cases::support::{
 use crate::subject::Subject;
 
 /// A grant by the queue gets its token before the waiter confirms it, and keeps that token.
-pub async fn f1_i1_confirming_a_grant_of_the_queue_keeps_its_token(subject: &Subject) {
+pub(crate) async fn f1_i1_confirming_a_grant_of_the_queue_keeps_its_token(subject: &Subject) {
     if subject.lacks(Capability::Queue)
         || subject.lacks(Capability::Inspect)
         || subject.lacks(Capability::Fencing)
@@ -49,7 +49,7 @@ pub async fn f1_i1_confirming_a_grant_of_the_queue_keeps_its_token(subject: &Sub
 }
 
 /// A hand-over to an undone owner frees the key, and the queue grants it to the next waiter.
-pub async fn m3_u1_a_refused_hand_over_serves_the_queue(subject: &Subject) {
+pub(crate) async fn m3_u1_a_refused_hand_over_serves_the_queue(subject: &Subject) {
     if subject.lacks(Capability::HandOver) || subject.lacks(Capability::Queue) {
         return;
     }
@@ -74,7 +74,7 @@ pub async fn m3_u1_a_refused_hand_over_serves_the_queue(subject: &Subject) {
 }
 
 /// The recipient of a hand-over leaves the queue, so it is not granted the key a second time.
-pub async fn m3_e1_the_next_owner_of_a_hand_over_has_left_the_queue(subject: &Subject) {
+pub(crate) async fn m3_e1_the_next_owner_of_a_hand_over_has_left_the_queue(subject: &Subject) {
     if subject.lacks(Capability::HandOver) || subject.lacks(Capability::Queue) {
         return;
     }
@@ -128,7 +128,7 @@ pub async fn m3_e1_the_next_owner_of_a_hand_over_has_left_the_queue(subject: &Su
 
 /// A waiter whose subscription has closed delays others by at most one confirmation window, and is
 /// not granted the key later.
-pub async fn m3_bp5_a_waiter_without_a_subscription_holds_nobody_up(subject: &Subject) {
+pub(crate) async fn m3_bp5_a_waiter_without_a_subscription_holds_nobody_up(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
@@ -169,7 +169,7 @@ pub async fn m3_bp5_a_waiter_without_a_subscription_holds_nobody_up(subject: &Su
 }
 
 /// After a chain of fifty hand-overs, only the last owner holds the key.
-pub async fn e1_f1_a_chain_of_hand_overs_leaves_one_holder(subject: &Subject) {
+pub(crate) async fn e1_f1_a_chain_of_hand_overs_leaves_one_holder(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }

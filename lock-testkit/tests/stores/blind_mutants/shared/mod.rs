@@ -21,7 +21,18 @@ pub fn subject(bug: Option<Bug>) -> Subject {
     let store = Store::new(bug);
     let [expiring, cutting, losing, counting] = std::array::from_fn(|_| store.clone());
     Subject::new(store.clone())
-        .expects(Capability::ALL.iter().copied())
+        .expects([
+            Capability::Fencing,
+            Capability::FencingFloor,
+            Capability::HandOver,
+            Capability::Hints,
+            Capability::Inspect,
+            Capability::Metadata,
+            Capability::Queue,
+            Capability::Semaphores,
+            Capability::ServerClock,
+            Capability::SharedLocks,
+        ])
         .another(store.another())
         .neighbour(store.neighbour())
         .expire_with(move |key| {

@@ -8,7 +8,7 @@ use super::provider_info::ProviderInfo;
 const FIRST_POLL: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct Polling {
     poll_interval: Duration,
     has_early_polls: bool,
     request_timeout: Option<Duration>,
@@ -26,13 +26,13 @@ impl ProviderInfo {
     /// requests and an application's own strategy are not slowed down.
     #[must_use]
     pub fn with_poll_interval(mut self, interval: Duration) -> Self {
-        self.pace.poll_interval = interval;
+        self.polling.poll_interval = interval;
         self
     }
 
     /// Returns the shortest interval at which a held key is polled.
     pub fn poll_interval(&self) -> Duration {
-        self.pace.poll_interval
+        self.polling.poll_interval
     }
 
     /// Lets waiters that get no hints poll more often at first, so that a lock that is held briefly
@@ -43,7 +43,7 @@ impl ProviderInfo {
     #[doc(hidden)]
     #[must_use]
     pub fn with_early_polls(mut self) -> Self {
-        self.pace.has_early_polls = true;
+        self.polling.has_early_polls = true;
         self
     }
 
@@ -53,9 +53,9 @@ impl ProviderInfo {
     /// `with_early_polls`. `lock-register` needs it to poll on behalf of their queued waiters.
     #[doc(hidden)]
     pub fn poll_interval_after(&self, elapsed: Duration) -> Duration {
-        match self.pace.has_early_polls {
-            true => (elapsed / 8).max(FIRST_POLL).min(self.pace.poll_interval),
-            false => self.pace.poll_interval,
+        match self.polling.has_early_polls {
+            true => (elapsed / 8).max(FIRST_POLL).min(self.polling.poll_interval),
+            false => self.polling.poll_interval,
         }
     }
 
@@ -63,13 +63,13 @@ impl ProviderInfo {
     /// clients, for a store that may need longer than two seconds.
     #[must_use]
     pub fn with_request_timeout(mut self, timeout: Duration) -> Self {
-        self.pace.request_timeout = Some(timeout).filter(|timeout| !timeout.is_zero());
+        self.polling.request_timeout = Some(timeout).filter(|timeout| !timeout.is_zero());
         self
     }
 
     /// Returns the default request timeout of the provider's clients, if it sets one.
     pub fn request_timeout(&self) -> Option<Duration> {
-        self.pace.request_timeout
+        self.polling.request_timeout
     }
 
     /// Gives each request an [`Allowance`](crate::__transport::Allowance), which costs an
@@ -80,12 +80,12 @@ impl ProviderInfo {
     #[doc(hidden)]
     #[must_use]
     pub fn with_allowances(mut self) -> Self {
-        self.pace.has_allowances = true;
+        self.polling.has_allowances = true;
         self
     }
 
     pub(crate) fn has_allowances(&self) -> bool {
-        self.pace.has_allowances
+        self.polling.has_allowances
     }
 
     /// Declares how long the store needs between two writes of one key, so that the client can warn
@@ -96,11 +96,11 @@ impl ProviderInfo {
     #[doc(hidden)]
     #[must_use]
     pub fn with_write_interval(mut self, interval: Duration) -> Self {
-        self.pace.write_interval = interval;
+        self.polling.write_interval = interval;
         self
     }
 
     pub(crate) fn write_interval(&self) -> Duration {
-        self.pace.write_interval
+        self.polling.write_interval
     }
 }

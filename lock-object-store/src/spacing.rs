@@ -19,7 +19,7 @@ const TRIES: u32 = 4;
 const MIN_GAP: f64 = 0.3;
 const GAP_SPREAD: f64 = 0.5;
 
-pub(crate) struct Pace {
+pub(crate) struct WriteSpacing {
     pub(crate) interval: Duration,
     /// When each recently written object may be written again.
     next: Mutex<HashMap<String, Turn>>,
@@ -31,7 +31,7 @@ struct Turn {
     of_others: Instant,
 }
 
-impl Pace {
+impl WriteSpacing {
     pub(crate) fn new(interval: Duration) -> Self {
         Self { interval, next: Mutex::default() }
     }
