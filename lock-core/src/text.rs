@@ -47,16 +47,37 @@ fn trim(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }
 
-/// Parses a duration such as `250ms`, `30s` or `1h 30m`. `what` and `example` go into the error.
+/// Like [`parse_duration`], for a setting. `what` and `example` go into the error.
 pub(crate) fn time(what: &str, example: &str, text: &str) -> Result<Duration> {
-    let text = tidy(text);
-    if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
-        return Err(Error::misconfigured(format!(
+    parse_duration(tidy(text)).map_err(|error| match error {
+        DurationError::AmbiguousUnit => Error::misconfigured(format!(
             "{what} has the unit `M`, which could be minutes or months; write `m` or `months`"
-        )));
+        )),
+        DurationError::Invalid(source) => {
+            Error::misconfigured(format!("{what} must be a duration such as {example}")).with_source(source)
+        }
+    })
+}
+
+/// Why a text is not a duration.
+#[derive(Debug)]
+pub enum DurationError {
+    /// It has the unit `M`, which could be minutes or months.
+    AmbiguousUnit,
+    /// It is malformed, or too long.
+    Invalid(humantime::DurationError),
+}
+
+/// Parses a duration such as `250ms`, `30s` or `1h 30m`.
+///
+/// # Errors
+///
+/// See [`DurationError`].
+pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
+    if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
+        return Err(DurationError::AmbiguousUnit);
     }
 
-    let invalid = || Error::misconfigured(format!("{what} must be a duration such as {example}"));
     // The terms are added here, because `humantime` panics on some sums that overflow.
     let mut rest = text;
     let mut total = Duration::ZERO;
@@ -66,10 +87,10 @@ pub(crate) fn time(what: &str, example: &str, text: &str) -> Result<Duration> {
         let unit_len = rest[unit_start..].find(|c: char| c.is_ascii_digit());
         let (term, tail) = rest.split_at(unit_len.map_or(rest.len(), |len| unit_start + len));
 
-        let term =
-            humantime::parse_duration(term).map_err(|source| invalid().with_source(source))?;
+        let term = humantime::parse_duration(term).map_err(DurationError::Invalid)?;
+        let overflow = DurationError::Invalid(humantime::DurationError::NumberOverflow);
+        total = total.checked_add(term).ok_or(overflow)?;
         rest = tail;
-        total = total.checked_add(term).ok_or_else(invalid)?;
         if rest.is_empty() {
             return Ok(total);
         }

@@ -10,8 +10,6 @@
 //! `<lock>` has `%` and `/` percent-encoded, so that no lock lies inside another's range or can be
 //! named `%store`. `<owner>` is a hash, so the owner token itself never reaches etcd.
 
-use std::fmt::Write as _;
-
 use lock_core::LockKey;
 use lock_core::backend::Claim;
 use sha2::{Digest as _, Sha256};
@@ -39,7 +37,7 @@ impl Keys {
     }
 
     pub(crate) fn claim(&self, claim: &Claim) -> Span {
-        let owner = hex(&Sha256::digest(claim.owner_token().expose())[..16]);
+        let owner = hex::encode(&Sha256::digest(claim.owner_token().expose())[..16]);
         Span::key(format!("{}{}/{owner}", self.prefix, escape(claim.key().as_str())))
     }
 
@@ -78,18 +76,6 @@ impl Keys {
 
 fn escape(name: &str) -> String {
     name.replace('%', "%25").replace('/', "%2F")
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
-pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
-    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect()
 }
 
 #[cfg(test)]

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use humantime::DurationError::NumberOverflow;
+use lock_core::__private::{DurationError, parse_duration};
+
 /// The seconds in a year of 365.25 days, as `humantime` counts it.
 const YEAR: u64 = 31_557_600;
 
@@ -13,36 +16,15 @@ const TOO_LONG: &str = "the duration is too long; the limit is 100,000 years";
 
 /// Parses a duration such as `250ms`, `30s` or `1h 30m`.
 pub(crate) fn time(text: &str) -> Result<Duration, String> {
-    if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
-        return Err("the unit `M` could be minutes or months; write `m` or `months`".into());
-    }
-
-    // The terms are added here, because `humantime` panics on some sums that overflow.
-    let mut rest = text;
-    let mut total = Duration::ZERO;
-    loop {
-        let (term, tail) = split_first_term(rest);
-        let duration = match humantime::parse_duration(term) {
-            Ok(duration) => duration,
-            Err(humantime::DurationError::NumberOverflow) if !term.contains('.') => Duration::MAX,
-            Err(_) => {
-                return Err("expected a duration with a unit, such as `30s` or `1h 30m`".into());
-            }
-        };
-        total = total.saturating_add(duration);
-
-        rest = tail;
-        if rest.is_empty() {
-            return limited(total);
+    match parse_duration(text) {
+        Ok(duration) => limited(duration),
+        Err(DurationError::AmbiguousUnit) => {
+            Err("the unit `M` could be minutes or months; write `m` or `months`".into())
         }
+        // A fraction overflows if it is too precise.
+        Err(DurationError::Invalid(NumberOverflow)) if !text.contains('.') => Err(TOO_LONG.into()),
+        Err(_) => Err("expected a duration with a unit, such as `30s` or `1h 30m`".into()),
     }
-}
-
-/// Splits a text such as `1h 30m` before the first digit that follows a unit.
-fn split_first_term(text: &str) -> (&str, &str) {
-    let unit_start = text.find(char::is_alphabetic).unwrap_or(text.len());
-    let unit_length = text[unit_start..].find(|c: char| c.is_ascii_digit());
-    text.split_at(unit_length.map_or(text.len(), |length| unit_start + length))
 }
 
 /// Like [`time`], for options where zero would make no sense.

@@ -15,11 +15,3 @@ pub(crate) fn read_small(file: impl Read) -> io::Result<String> {
     let text = String::from_utf8(bytes).map_err(|_| invalid("the file is not UTF-8 text"))?;
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
-
-/// Removes the whitespace and quotes around a value, as the library does for its variables.
-pub(crate) fn tidy(text: &str) -> &str {
-    let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
-    let text = text.trim_matches(is_blank);
-    let unquoted = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
-    unquoted('"').or_else(|| unquoted('\'')).unwrap_or(text).trim_matches(is_blank)
-}

@@ -146,7 +146,7 @@ impl Environment<'_> {
         let valid = names.iter().flat_map(|name| SETTINGS.map(|one| format!("{name}_{one}")));
         let scored = valid.chain(["default".to_owned()]).filter_map(|valid| {
             let spellings = [rest].into_iter().chain(with_url.as_deref());
-            let edits = spellings.map(|spelling| edit_distance(spelling, &valid)).min()?;
+            let edits = spellings.map(|spelling| strsim::osa_distance(spelling, &valid)).min()?;
             // Two edits can turn a short name into an unrelated one.
             let max_edits = if valid.len() < 8 { 1 } else { 2 };
             (edits <= max_edits).then_some((edits, valid))
@@ -193,26 +193,4 @@ fn normalize(variable: &str) -> Option<String> {
         | ["lock" | "locks" | "leasehold", rest @ ..] => Some(rest.join("_")),
         _ => None,
     }
-}
-
-/// Counts the bytes that must be inserted, removed or replaced to turn one text into the other.
-/// Swapping two neighbours counts as one edit.
-fn edit_distance(from: &str, to: &str) -> usize {
-    let from = from.as_bytes();
-    let to = to.as_bytes();
-    // `rows[i][j]` is the distance between the first `i` bytes of `from` and the first `j` of `to`.
-    let mut rows = vec![Vec::from_iter(0..=to.len())];
-    for i in 0..from.len() {
-        let mut row = vec![i + 1];
-        for j in 0..to.len() {
-            let replace = rows[i][j] + usize::from(from[i] != to[j]);
-            let mut best = replace.min(rows[i][j + 1] + 1).min(row[j] + 1);
-            if i > 0 && j > 0 && from[i] == to[j - 1] && from[i - 1] == to[j] {
-                best = best.min(rows[i - 1][j - 1] + 1);
-            }
-            row.push(best);
-        }
-        rows.push(row);
-    }
-    rows[from.len()][to.len()]
 }

@@ -8,7 +8,7 @@ use lock_core::backend::{Inspect, List, Page, Signal, async_trait};
 use lock_core::{Error, ErrorKind, Holder, LockKey, Metadata, Occupancy, Result};
 
 use super::store::Store;
-use crate::keys::{hex, unhex};
+use crate::keys::{unhex};
 use crate::line::{Entry, Line};
 use crate::net::proto::{KeyValue, Range};
 use crate::net::txn::Span;
@@ -72,7 +72,7 @@ impl List for Store {
         let Span { mut start, mut end } = self.keys.lines(prefix);
         if let Some(page) = page {
             let invalid = || Error::new(ErrorKind::Invalid, "invalid page token");
-            start = start.max(unhex(page).ok_or_else(invalid)?.into());
+            start = start.max(hex::decode(page).map_err(|_| invalid())?.into());
         }
 
         // Step over the tombstones and values, which can be many and large.
@@ -104,6 +104,6 @@ impl List for Store {
         let occupancies: Vec<_> = lines.iter().map(|(_, line)| self.occupancy(line)).collect();
         let occupancies = try_join_all(occupancies).await?;
         let held = lines.into_iter().map(|(key, _)| key).zip(occupancies).collect();
-        Ok(Page { held, next: next.map(|key| hex(&key)) })
+        Ok(Page { held, next: next.map(hex::encode) })
     }
 }

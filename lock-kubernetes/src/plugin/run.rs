@@ -6,6 +6,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use http::HeaderValue;
+use jiff::Timestamp;
 use kube::config::{ExecConfig, ExecInteractiveMode, Kubeconfig};
 use lock_core::Result;
 use serde_json::json;
@@ -113,22 +114,8 @@ fn parse(output: &str) -> Option<Issued> {
     token.iter_mut().for_each(|token| token.set_sensitive(true));
     let certificate = field("clientCertificateData").zip(field("clientKeyData"));
     let certificate = certificate.map(|(certificate, key)| (certificate.into(), key.into()));
-    let expires = field("expirationTimestamp").and_then(parse_time);
+    let expires = field("expirationTimestamp").and_then(|time| time.parse::<Timestamp>().ok()).map(Into::into);
     (token.is_some() || certificate.is_some()).then_some(Issued { token, certificate, expires })
-}
-
-/// Parses RFC 3339, of which `humantime` covers only UTC.
-fn parse_time(text: &str) -> Option<std::time::SystemTime> {
-    let (local, offset) = text.split_at_checked(text.len().checked_sub(6)?)?;
-    let Some((hours, minutes)) =
-        offset.strip_prefix(['+', '-']).and_then(|rest| rest.split_once(':'))
-    else {
-        return humantime::parse_rfc3339(text).ok();
-    };
-    let local = humantime::parse_rfc3339_weak(local).ok()?;
-    let shift =
-        Duration::from_secs(60 * (60 * hours.parse::<u64>().ok()? + minutes.parse::<u64>().ok()?));
-    if offset.starts_with('+') { local.checked_sub(shift) } else { local.checked_add(shift) }
 }
 
 #[cfg(test)]

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 
 use leasehold::registry::{LocksConfig, ProviderConfig};
+use lock_core::__private::tidy;
 
 use crate::end::{Failure, Result};
-use crate::input::tidy;
 
 /// Returns the variables that start with `LOCK_`, by the rest of their name in lower case.
 fn variables() -> impl Iterator<Item = (String, OsString)> {

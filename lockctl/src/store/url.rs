@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use leasehold::backend::{Finding, ProviderUrl};
+use lock_core::__private::tidy;
 
 use crate::args::Database;
 use crate::end::Failure;
-use crate::input::tidy;
 
 /// The options that determine where locks are kept. None of them is a secret.
 const LOCATION_OPTIONS: [&str; 10] = [
