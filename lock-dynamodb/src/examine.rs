@@ -74,7 +74,7 @@ impl Items {
 }
 
 fn unknown(reason: &str) -> Finding {
-    Finding::fine(format!(
+    Finding::unknown(format!(
         "the table's time to live is unknown, because {reason}; check it in the console, or with \
          `aws dynamodb describe-time-to-live`"
     ))

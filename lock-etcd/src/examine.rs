@@ -87,7 +87,7 @@ impl Store {
                 "{name} responds, but its version and alarms are unknown; run `etcdctl endpoint \
                  status` as `root`"
             );
-            return Ok((header, vec![Finding::fine(what)]));
+            return Ok((header, vec![Finding::unknown(what)]));
         };
 
         let version = &status.version;
@@ -159,7 +159,7 @@ impl Store {
 
 async fn examine_size(connection: &Connection, reached: usize) -> Result<Finding> {
     let Some(list) = unless_denied(connection.call(&MemberList {}).await)? else {
-        return Ok(Finding::fine(
+        return Ok(Finding::unknown(
             "the cluster's members are unknown; run `etcdctl member list` as `root`",
         ));
     };

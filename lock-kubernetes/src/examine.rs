@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use http::Method;
-use lock_core::__private::phrases::NAMED_LEASES;
+use lock_core::__private::Topic;
 use lock_core::backend::{Examine, Finding};
 use lock_core::{Error, ErrorKind, Result};
 use serde_json::{Value, json};
@@ -30,10 +30,13 @@ impl Examine for Api {
         let namespace = &self.namespace;
         let reply = self.call(Method::GET, "/version", Vec::new()).await?;
         let version = self.unless_refused(&reply)?;
-        let unknown = "of an unknown version (check it with `kubectl version`)";
-        let version = version["gitVersion"].as_str().unwrap_or(unknown);
-        let mut findings =
-            vec![Finding::fine(format!("Kubernetes {version}, namespace `{namespace}`"))];
+        let mut findings = vec![match version["gitVersion"].as_str() {
+            Some(version) => Finding::fine(format!("Kubernetes {version}, namespace `{namespace}`")),
+            None => Finding::unknown(format!(
+                "Kubernetes of an unknown version (check it with `kubectl version`), namespace \
+                 `{namespace}`"
+            )),
+        }];
 
         // The server read its clock at some point during the request.
         let distance =
@@ -46,7 +49,7 @@ impl Examine for Api {
             )),
             Err(error) if reply.code.is_success() => return Err(error),
             // A proxy's refusal may have no date.
-            Err(_) => findings.push(Finding::fine(
+            Err(_) => findings.push(Finding::unknown(
                 "the API server's clock is unknown; check that it agrees with this machine's",
             )),
         }
@@ -95,13 +98,14 @@ impl Api {
         }
         if !names.is_empty() {
             let names = Vec::from_iter(names).join("`, `");
-            findings.push(Finding::fine(format!("{NAMED_LEASES} `{names}`")));
+            let finding = Finding::fine(format!("this user is limited to the Leases `{names}`"));
+            findings.push(finding.with_topic(Some(Topic::NamedLeases)));
         }
         Ok(())
     }
 
     fn unknown(&self, question: &str) -> Finding {
-        Finding::fine(format!(
+        Finding::unknown(format!(
             "it is unknown {question}, because the API server did not say; check the user's Roles \
              in `{}`",
             self.namespace

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof};
 
+use lock_core::__private::Topic;
 use lock_core::backend::{Effect, explain_tls};
 use lock_core::connection::{explain, no_crypto_provider, wrong_protocol};
 use lock_core::{Error, ErrorKind};
@@ -15,6 +16,7 @@ const HUNG_UP: &str = "the connection was closed during the handshake; check tha
     MySQL's, that any proxy in between can reach the server, and whether TLS is required \
     (`sslmode=require`)";
 
+const NO_SUCH_TABLE: u16 = 1146;
 const READ_ONLY: u16 = 1290;
 
 fn code(error: &mysql_async::Error) -> Option<u16> {
@@ -81,7 +83,7 @@ fn is_too_large(error: &mysql_async::Error) -> bool {
 
 /// Returns `true` if a table is missing, or if the user lacks the privileges to find out.
 pub(crate) fn is_table_inaccessible(error: &mysql_async::Error) -> bool {
-    matches!(code(error), Some(1142 | 1146))
+    matches!(code(error), Some(1142 | NO_SUCH_TABLE))
 }
 
 pub(crate) fn is_read_only(error: &mysql_async::Error) -> bool {
@@ -117,9 +119,11 @@ pub(crate) fn translate(error: mysql_async::Error) -> Error {
         mysql_async::Error::Server(server) => match classify(server) {
             // The server has rolled the statement back.
             Some((kind, message)) => {
-                return Error::new(kind, message)
-                    .with_effect(Effect::NotApplied)
-                    .with_source(error);
+                let mut translated = Error::new(kind, message).with_effect(Effect::NotApplied);
+                if server.code == NO_SUCH_TABLE {
+                    translated = translated.with_topic(Topic::NeedsMigration);
+                }
+                return translated.with_source(error);
             }
             // Proxies use codes of their own to report a lost backend, so the effect is unknown.
             None => {
@@ -273,7 +277,7 @@ fn classify(error: &ServerError) -> Option<(ErrorKind, &'static str)> {
         ),
         1049 => (Misconfigured, "the database does not exist; check its name"),
         1046 => (Misconfigured, "the URL has no database; expected `mysql://app@db-1/app`"),
-        1146 => (
+        NO_SUCH_TABLE => (
             Misconfigured,
             "the lock tables are missing; connect once with `migrate=on`, or run \
              `lock_mysql::SCHEMA`",

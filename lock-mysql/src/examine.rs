@@ -82,7 +82,7 @@ impl Facts {
     fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::from_iter(self.version());
         findings.extend(VARIABLES.into_iter().filter(|name| !self.has(name)).map(|name| {
-            Finding::fine(format!("`{name}` is unknown; check it in the server's configuration"))
+            Finding::unknown(format!("`{name}` is unknown; check it in the server's configuration"))
         }));
         findings.extend(self.durability());
         findings.extend(TABLES.into_iter().filter_map(|table| self.engine(table)));
@@ -122,7 +122,7 @@ impl Facts {
 
     fn engine(&self, table: &str) -> Option<Finding> {
         let Some(engine) = self.0.get(table) else {
-            return Some(Finding::fine(format!(
+            return Some(Finding::unknown(format!(
                 "the engine of `{table}` is unknown, because the table is missing or hidden; run \
                  `SHOW CREATE TABLE {table}` as an administrator"
             )));
@@ -169,7 +169,7 @@ impl Facts {
             None
         } else {
             // Only MariaDB counts its replicas for every user.
-            Some(Finding::fine(
+            Some(Finding::unknown(
                 "whether there are replicas is unknown: none is visible, but seeing them requires \
                  the PROCESS privilege; run `SHOW REPLICAS` as an administrator",
             ))
@@ -192,7 +192,7 @@ impl Facts {
                  set `read_only` on replicas.",
             ))
         } else if !self.has("slaves_running") {
-            Some(Finding::fine(
+            Some(Finding::unknown(
                 "whether the server replicates from another one is unknown; run `SHOW REPLICA \
                  STATUS` as an administrator",
             ))

@@ -26,7 +26,8 @@ impl Examine for Bucket {
             }
             Err(error) if error.is_misconfigured() => {
                 let advice = "Do not use this endpoint for locks until that is fixed.";
-                return Ok(vec![Finding::problem(error.to_string(), advice)]);
+                let finding = Finding::problem(error.to_string(), advice);
+                return Ok(vec![finding.with_topic(error.topic().cloned())]);
             }
             Err(error) => return Err(error),
         }
@@ -57,7 +58,7 @@ impl Bucket {
     }
 
     fn untested(&self, behaviour: &str) -> Finding {
-        Finding::fine(format!(
+        Finding::unknown(format!(
             "it is unknown whether the server {behaviour}; check that with `lockctl doctor`, as a \
              user who may read and write `{}probe/*`",
             self.path

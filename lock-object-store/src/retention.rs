@@ -39,7 +39,7 @@ impl Retention {
     /// Many servers mention neither in a response, so their silence proves nothing.
     pub(crate) fn findings(&self, bucket: &str) -> [Finding; 2] {
         let lifecycle = self.early_deletion(LONGEST_KEEP).unwrap_or_else(|| {
-            Finding::fine(match self.expires_in {
+            Finding::unknown(match self.expires_in {
                 Some(_) => "a lifecycle rule keeps the test's objects for over a year".to_owned(),
                 None => format!(
                     "the lifecycle rules are unknown; check in the {bucket}'s settings that none \
@@ -48,7 +48,7 @@ impl Retention {
             })
         });
         let versioning = self.versioning().unwrap_or_else(|| {
-            Finding::fine(format!(
+            Finding::unknown(format!(
                 "it is unknown whether old versions are kept; check in the {bucket}'s settings \
                  that versioning and soft delete are off"
             ))

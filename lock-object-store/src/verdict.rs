@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use lock_core::__private::phrases::UNSAFE_SERVER;
+use lock_core::__private::Topic;
 use lock_core::{Error, ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -131,6 +131,7 @@ async fn refuse(bucket: &Bucket, fault: &str) -> Error {
         Err(cause) if !cause.is_misconfigured() => Error::misconfigured(format!(
             "{refusal}; this verdict could not be recorded, so other clients may still use the server"
         ))
+        .with_topic(Topic::UnsafeServer)
         .with_source(cause),
         _ => refusal,
     }
@@ -138,10 +139,11 @@ async fn refuse(bucket: &Bucket, fault: &str) -> Error {
 
 fn refusal(bucket: &Bucket, fault: &str) -> Error {
     Error::misconfigured(format!(
-        "the server of {} {UNSAFE_SERVER}, because it {fault}; use another store, or upgrade \
-         the server and delete `{}{NAME}`",
+        "the server of {} is not safe for locks, because it {fault}; use another store, or \
+         upgrade the server and delete `{}{NAME}`",
         bucket.place, bucket.path
     ))
+    .with_topic(Topic::UnsafeServer)
 }
 
 /// Probes the bucket's endpoint, and records the verdict.

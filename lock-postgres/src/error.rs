@@ -5,6 +5,7 @@ use std::error::Error as _;
 use std::io;
 
 use deadpool::managed::PoolError;
+use lock_core::__private::Topic;
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, connection};
 use tokio_postgres::error::{DbError, Severity, SqlState};
@@ -50,7 +51,13 @@ pub(crate) fn translate(error: tokio_postgres::Error) -> Error {
     // The server rolls back a statement that fails. Any other error has ended the connection.
     let disconnected = !error.as_db_error().is_some_and(is_statement_error);
     let effect = if disconnected { Effect::Unknown } else { Effect::NotApplied };
-    Error::new(kind, message).with_effect(effect).with_disconnected(disconnected).with_source(error)
+
+    let mut translated = Error::new(kind, message).with_effect(effect);
+    // The schema, or one of its tables, functions or columns, does not exist.
+    if matches!(error.code().map(SqlState::code), Some("3F000" | "42P01" | "42883" | "42703")) {
+        translated = translated.with_topic(Topic::NeedsMigration);
+    }
+    translated.with_disconnected(disconnected).with_source(error)
 }
 
 /// Translates an error from opening a connection, before any statement was sent.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lock_core::__private::Topic;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::time::timeout;
 
@@ -200,7 +201,8 @@ pub(crate) async fn prepare(
                 "the schema `{schema}` lacks the lock tables and functions; connect once \
                  with `migrate=on` (in code: `.migrate(true)`), or run the SQL that \
                  `lock_postgres::schema_sql` returns"
-            )));
+            ))
+            .with_topic(Topic::NeedsMigration));
         }
     };
 

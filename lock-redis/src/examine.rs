@@ -23,7 +23,7 @@ impl Examine for RedisProvider {
         let links = &self.store.links;
         let mut all = Vec::new();
         let infos = links.infos().await?.unwrap_or_else(|| {
-            all.push(Finding::fine(WITHOUT_INFO));
+            all.push(Finding::unknown(WITHOUT_INFO));
             Vec::new()
         });
         for (address, info) in &infos {
@@ -95,7 +95,7 @@ async fn examine_slots(links: &Links, info: Option<&InfoDict>) -> Result<Option<
         )),
         // Outside a cluster, the command fails too.
         None => is_node.map(|_| {
-            Finding::fine(
+            Finding::unknown(
                 "whether this cluster node serves every slot is unknown, because it refuses \
                  `CLUSTER NODES`; check that as another user, or write `redis+cluster://`",
             )
@@ -105,7 +105,7 @@ async fn examine_slots(links: &Links, info: Option<&InfoDict>) -> Result<Option<
 
 /// Reports a setting that `INFO` omits, as it does on some managed services.
 fn unknown(subject: &str, expected: &str) -> Finding {
-    Finding::fine(format!(
+    Finding::unknown(format!(
         "{subject} is unknown, because the server does not report it; check in its configuration \
          or its service's console that {expected}"
     ))

@@ -30,7 +30,7 @@ pub(crate) fn examine(connection: &Connection, path: &Path) -> rusqlite::Result<
              local disk.",
         )),
         Some(_) => {}
-        None => findings.push(Finding::fine(
+        None => findings.push(Finding::unknown(
             "the type of the file system is unknown; check with `mount` that it is a local disk",
         )),
     }
@@ -42,7 +42,7 @@ pub(crate) fn examine(connection: &Connection, path: &Path) -> rusqlite::Result<
         )),
         Some(_) => {}
         None => {
-            findings.push(Finding::fine("the disk's free space is unknown; check it with `df`"));
+            findings.push(Finding::unknown("the disk's free space is unknown; check it with `df`"));
         }
     }
     Ok(findings)

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use leasehold::backend::Finding;
+use leasehold::backend::{Finding, FindingStatus};
 use leasehold::{Capability, Error, Holder, LockClient, OwnerToken};
-use lock_core::__private::phrases::{NAMED_LEASES, UNSAFE_SERVER};
+use lock_core::__private::Topic;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -47,7 +47,7 @@ pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
     let mut problems = 0;
     let mut report = |findings: Vec<Finding>| {
         for finding in findings {
-            problems += usize::from(finding.advice.is_some());
+            problems += usize::from(finding.status == FindingStatus::Problem);
             print(&finding, json);
         }
     };
@@ -76,7 +76,7 @@ pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
         if let Some(obstacle) = obstacle {
             let what =
                 format!("whether locks work is unknown: no test lock was tried, since {obstacle}");
-            return report(vec![Finding::fine(what)]);
+            return report(vec![Finding::unknown(what)]);
         }
         let tried = try_lock(&locks, &key, store.is_cluster()).await;
         report(tried.unwrap_or_else(failed("use a test lock")));
@@ -98,10 +98,12 @@ pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
 /// its Leases allows no test lock. If the checks timed out, the user may have such a Role, so a
 /// denial would not show that a permission is missing.
 fn obstacle(settings: &leasehold::Result<Vec<Finding>>) -> Option<&'static str> {
-    let any_says = |findings: &[Finding], text| findings.iter().any(|it| it.what.contains(text));
     match settings {
-        Ok(findings) if any_says(findings, UNSAFE_SERVER) => Some("the server is unsafe"),
-        Ok(findings) => any_says(findings, NAMED_LEASES).then_some("it needs another key"),
+        Ok(findings) => findings.iter().find_map(|finding| match finding.topic {
+            Some(Topic::UnsafeServer) => Some("the server is unsafe"),
+            Some(Topic::NamedLeases) => Some("it needs another key"),
+            _ => None,
+        }),
         Err(error) => error.is_unavailable().then_some("the checks did not finish"),
     }
 }
@@ -113,14 +115,16 @@ fn is_cloud(locks: &LockClient) -> bool {
 }
 
 fn print(finding: &Finding, json: bool) {
-    if json {
-        return say::json(&json!({ "what": finding.what, "advice": finding.advice }));
-    }
-    let (label, color) = match finding.advice {
-        Some(_) => ("warn", 31),
-        None if finding.what.contains(" unknown") => ("?   ", 33),
-        None => ("ok  ", 32),
+    let (status, label, color) = match finding.status {
+        FindingStatus::Fine => ("fine", "ok  ", 32),
+        FindingStatus::Problem => ("problem", "warn", 31),
+        _ => ("unknown", "?   ", 33),
     };
+    if json {
+        let Finding { what, advice, .. } = finding;
+        return say::json(&json!({ "status": status, "what": what, "advice": advice }));
+    }
+
     say::raw(
         format!("{}  {}\n", say::styled(label, color), text::escape(&finding.what)).as_bytes(),
     );
@@ -135,7 +139,7 @@ fn or_unknown(
     unknown: &str,
 ) -> leasehold::Result<Vec<Finding>> {
     match checked {
-        Err(error) if error.is_denied() => Ok(vec![Finding::fine(format!("{unknown}: {error:#}"))]),
+        Err(error) if error.is_denied() => Ok(vec![Finding::unknown(format!("{unknown}: {error:#}"))]),
         checked => checked,
     }
 }
@@ -217,10 +221,10 @@ fn judge_skew(locks: &LockClient, skew: Duration, is_cluster: bool) -> Finding {
         )
     } else if locks.info().name() == "quorum" {
         // The client proposes the token, and a node whose clock is behind accepts it.
-        Finding::fine("the nodes' clocks are unknown; check on each node that NTP synchronizes it")
+        Finding::unknown("the nodes' clocks are unknown; check on each node that NTP synchronizes it")
     } else if is_cluster {
         // The token came from the master that serves the test key.
-        Finding::fine(
+        Finding::unknown(
             "one master's clock agrees with this host's, but the others are unknown; check on each \
              node that NTP synchronizes it",
         )

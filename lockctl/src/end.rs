@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use leasehold::{Error, ErrorKind};
+use lock_core::__private::Topic;
 
 pub(crate) const USAGE: u8 = 64;
 const DATA: u8 = 65;
@@ -54,7 +55,7 @@ impl From<Error> for Failure {
 
         let mut message = format!("{error:#}");
         // The stores' own advice is aimed at Rust programmers.
-        if code == CONFIG && message.contains("once with `migrate=on`") {
+        if code == CONFIG && error.topic() == Some(&Topic::NeedsMigration) {
             message += "; from the command line, run `lockctl migrate`";
         }
 

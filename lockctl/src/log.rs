@@ -40,9 +40,6 @@ impl<S: Subscriber> Layer<S> for Printer {
             _ => "",
         });
         let _ = DefaultFields::new().format_fields(Writer::new(&mut line), event);
-        // This advice is for programmers, and `lockctl` reports the same loss in its own words.
-        if !line.contains("`run_blocking`") {
-            say::note_later(&line);
-        }
+        say::note_later(&line);
     }
 }

@@ -1,6 +1,6 @@
 //! Printing and applying the SQL that creates a store's tables.
 
-use lock_core::__private::phrases::{SCHEMA, UPGRADE_FAILED};
+use lock_core::__private::Topic;
 use serde_json::json;
 
 use crate::args::{Database, SchemaArgs, StoreArgs};
@@ -81,13 +81,12 @@ pub(crate) async fn migrate(store: &Store, json: bool) -> Result<u8> {
     let locks = store.connect().await?;
 
     // A client works with an old PostgreSQL schema, so it connects even if the upgrade failed. Its
-    // advice about the schema then gives the cause.
+    // findings then give the cause.
     if store.database() == Some(Database::Postgres) {
-        let findings = locks.examine().await?.into_iter();
-        let mut about_schema = findings.filter(|finding| finding.what.starts_with(SCHEMA));
-        if let Some(advice) = about_schema.find_map(|finding| finding.advice) {
-            let cause = advice.trim_start_matches(UPGRADE_FAILED).trim_end_matches('.');
-            return Err(Failure::new(1, format!("failed to upgrade {store}: {cause}")));
+        for finding in locks.examine().await? {
+            if let Some(Topic::OutdatedSchema { cause }) = finding.topic {
+                return Err(Failure::new(1, format!("failed to upgrade {store}: {cause}")));
+            }
         }
     }
 

@@ -3,12 +3,11 @@
 
 mod background;
 mod deadline;
-pub mod phrases;
 mod reports;
 mod task;
 
 pub use crate::error::{
-    has_too_many_readers, incomplete_batch, is_partial, renewed_only_for, too_many_readers,
+    Topic, has_too_many_readers, incomplete_batch, is_partial, renewed_only_for, too_many_readers,
 };
 pub use crate::mutex::lock as locked;
 pub use crate::text::{DurationError, parse_duration, read_file, read_text, tidy};

@@ -97,7 +97,7 @@ impl<'a> Timeout<'a> {
 
     fn error(&self) -> Error {
         match self.allowance.as_ref().and_then(Allowance::explain_timeout) {
-            Some(how) => Error::new(ErrorKind::Unavailable, format!("{HELD_UP} {how}")),
+            Some(how) => Error::request_timeout(format!("the request timed out {how}")),
             None => timed_out(self.limit),
         }
     }
@@ -121,18 +121,7 @@ fn poll_caught<T>(
 
 /// Builds the error for a request that got no response. Its effect is unknown.
 pub(crate) fn timed_out(limit: Duration) -> Error {
-    Error::new(ErrorKind::Unavailable, format!("{TIMED_OUT} {limit:.1?}"))
-}
-
-const TIMED_OUT: &str = "the backend did not respond within";
-
-/// Replaces [`TIMED_OUT`] if the request was waiting for something other than its response.
-const HELD_UP: &str = "the request timed out";
-
-/// Returns whether this is the error of a [`Timeout`].
-pub(crate) fn is_request_timeout(error: &Error) -> bool {
-    let message = error.to_string();
-    message.starts_with(TIMED_OUT) || message.starts_with(HELD_UP)
+    Error::request_timeout(format!("the backend did not respond within {limit:.1?}"))
 }
 
 /// Checks that a tokio runtime is available. Call this before connecting, since drivers panic

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 
-use crate::error::Result;
+use crate::error::{Result, Topic};
 
 /// Checks a store's server for settings that endanger locks, such as eviction or asynchronous
 /// replication.
@@ -13,7 +13,7 @@ use crate::error::Result;
 /// but it knows only the built-in stores.
 ///
 /// Report only what the server has told you. If a setting is missing, hidden or denied, return a
-/// [`Finding::fine`] that says that it "is unknown" and where to check it, rather than an error.
+/// [`Finding::unknown`] that says where to check it, rather than an error.
 #[async_trait]
 pub trait Examine: Send + Sync {
     /// Reports on the server settings that matter for locking, without changing anything.
@@ -30,20 +30,47 @@ pub trait Examine: Send + Sync {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
+    /// Whether the setting is fine, unknown or a problem.
+    pub status: FindingStatus,
     /// What was found, such as `Redis 7.0.15`.
     pub what: String,
     /// For a problem, how it affects locks and how to fix it.
     pub advice: Option<String>,
+    #[doc(hidden)]
+    pub topic: Option<Topic>,
+}
+
+/// The verdict of a [`Finding`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FindingStatus {
+    /// The setting is harmless.
+    Fine,
+    /// The setting could not be checked.
+    Unknown,
+    /// The setting endangers locks, or makes them slow.
+    Problem,
 }
 
 impl Finding {
-    /// Creates a finding without advice, for a setting that is either harmless or unknown.
+    /// Creates a finding for a harmless setting.
     pub fn fine(what: impl Into<String>) -> Self {
-        Self { what: what.into(), advice: None }
+        Self { status: FindingStatus::Fine, what: what.into(), advice: None, topic: None }
+    }
+
+    /// Creates a finding for a setting that could not be checked.
+    pub fn unknown(what: impl Into<String>) -> Self {
+        Self { status: FindingStatus::Unknown, ..Self::fine(what) }
     }
 
     /// Creates a finding that reports a problem.
     pub fn problem(what: impl Into<String>, advice: impl Into<String>) -> Self {
-        Self { what: what.into(), advice: Some(advice.into()) }
+        Self { status: FindingStatus::Problem, advice: Some(advice.into()), ..Self::fine(what) }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_topic(self, topic: Option<Topic>) -> Self {
+        Self { topic, ..self }
     }
 }

@@ -96,13 +96,13 @@ mod values;
 mod verb;
 
 pub use batch::{Batch, BatchOperation, BatchResponse};
-pub(crate) use call::{Timeout, caught, is_request_timeout, timed_out};
+pub(crate) use call::{Timeout, caught, timed_out};
 pub use call::{limited, require_runtime};
 pub(crate) use capability::{Capabilities, Capability};
 pub use claim::Claim;
 pub(crate) use decorators::Deferred;
 pub use decorators::{Prefixed, check_prefix};
-pub use examine::{Examine, Finding};
+pub use examine::{Examine, Finding, FindingStatus};
 pub use factory::ProviderFactory;
 pub use fencing_floor::{FencingFloor, check_raise};
 pub use hand_over::{HandOver, Transfer};

@@ -5,6 +5,7 @@ mod display;
 mod kind;
 mod partial;
 mod tls;
+mod topic;
 
 use std::borrow::Cow;
 use std::error::Error as StdError;
@@ -19,6 +20,7 @@ pub use partial::{
     has_too_many_readers, incomplete_batch, is_partial, renewed_only_for, too_many_readers,
 };
 pub use tls::explain_tls;
+pub use topic::Topic;
 
 /// A `Result` whose error type defaults to [`Error`].
 ///
@@ -86,6 +88,9 @@ struct Inner {
     login_pending: bool,
     store_pause: Duration,
     partial: Option<Partial>,
+    topic: Option<Topic>,
+    /// Whether this is a request's own timeout, to which no context has been added.
+    is_request_timeout: bool,
     message: Cow<'static, str>,
     operation: Option<Operation>,
     key: Option<Arc<str>>,
@@ -126,6 +131,8 @@ impl Error {
             login_pending: false,
             store_pause: Duration::ZERO,
             partial: None,
+            topic: None,
+            is_request_timeout: false,
             message: message.into(),
             operation: None,
             key: None,
@@ -217,6 +224,7 @@ impl Error {
         provider: &Arc<str>,
     ) -> Self {
         self.edit(|inner| {
+            inner.is_request_timeout = false;
             inner.operation.get_or_insert(operation);
             inner.key = inner.key.take().or_else(|| key.cloned());
             inner.provider.get_or_insert_with(|| Arc::clone(provider));
@@ -225,6 +233,7 @@ impl Error {
 
     pub(crate) fn about(self, key: &Arc<str>, provider: &Arc<str>) -> Self {
         self.edit(|inner| {
+            inner.is_request_timeout = false;
             inner.key = Some(Arc::clone(key));
             inner.provider = Some(Arc::clone(provider));
         })
@@ -238,6 +247,7 @@ impl Error {
     /// Puts some context in front of the message.
     pub(crate) fn prefixed(mut self, context: fmt::Arguments<'_>) -> Self {
         let inner = Arc::make_mut(&mut self.0);
+        inner.is_request_timeout = false;
         inner.message = format!("{context}: {}", inner.message).into();
         self
     }
@@ -248,6 +258,15 @@ impl Error {
 
     pub(crate) fn with_remaining(self, remaining: Option<Duration>) -> Self {
         self.edit(|inner| inner.remaining = remaining)
+    }
+
+    /// Builds the error for a request that got no response in time. Its effect is unknown.
+    pub(crate) fn request_timeout(message: String) -> Self {
+        Self::new(ErrorKind::Unavailable, message).edit(|inner| inner.is_request_timeout = true)
+    }
+
+    pub(crate) fn is_request_timeout(&self) -> bool {
+        self.0.is_request_timeout
     }
 
     fn edit(mut self, change: impl FnOnce(&mut Inner)) -> Self {

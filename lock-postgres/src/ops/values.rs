@@ -3,6 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use async_trait::async_trait;
+use lock_core::__private::Topic;
 use lock_core::backend::{Effect, Ttl, ValueWrite, Values};
 use lock_core::{
     Error, ErrorKind, FencedValue, FencingToken, LockKey, Result, ValueSnapshot, ValueVersion,
@@ -88,7 +89,7 @@ impl Store {
              {HOW_TO_UPGRADE}",
             self.schema
         );
-        Error::new(ErrorKind::Unsupported, message).with_effect(Effect::NotApplied)
+        Error::new(ErrorKind::Unsupported, message).with_topic(Topic::NeedsMigration)
     }
 }
 

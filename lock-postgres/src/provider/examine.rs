@@ -2,13 +2,13 @@
 
 use async_trait::async_trait;
 use lock_core::__private::encryption_finding;
-use lock_core::__private::phrases::{SCHEMA, UPGRADE_FAILED};
+use lock_core::__private::Topic;
 use lock_core::Result;
 use lock_core::backend::{Examine, Finding};
 
 use crate::driver::{Row, column};
 use crate::provider::PostgresProvider;
-use crate::schema::{installed, missing};
+use crate::schema::{HOW_TO_UPGRADE, installed, missing};
 
 /// The relevant settings, all of which exist in every supported version.
 const SETTINGS: &str = "
@@ -50,16 +50,19 @@ impl Examine for PostgresProvider {
         let schema = &self.store.schema;
         let version = installed(&*self.store.driver, schema).await?.unwrap_or_default();
         all.push(match missing(version) {
-            None => Finding::fine(format!("{SCHEMA} `{schema}` is up to date")),
-            Some(defects) => Finding::problem(
-                format!("{SCHEMA} `{schema}` has version {version}, in which {defects}"),
-                match &self.store.upgrade_failure {
-                    Some(cause) => format!("{UPGRADE_FAILED}{cause}."),
+            None => Finding::fine(format!("the schema `{schema}` is up to date")),
+            Some(defects) => {
+                let failure = self.store.upgrade_failure.as_deref();
+                let advice = match failure {
+                    Some(cause) => format!("The upgrade failed: {cause}."),
                     None => "Connect once with `migrate=on` as the user who owns its tables and \
                              functions."
                         .to_owned(),
-                },
-            ),
+                };
+                let what = format!("the schema `{schema}` has version {version}, in which {defects}");
+                let cause = failure.unwrap_or(HOW_TO_UPGRADE).to_owned();
+                Finding::problem(what, advice).with_topic(Some(Topic::OutdatedSchema { cause }))
+            }
         });
 
         all.push(match (&self.store.listener, !self.store.prepares) {
@@ -89,7 +92,7 @@ impl PostgresProvider {
             Err(error) if error.is_denied() => {
                 let what = "whether the tables are logged is unknown; check `relpersistence` in \
                             `pg_class` as a user who may read it";
-                all.push(Finding::fine(what));
+                all.push(Finding::unknown(what));
                 Vec::new()
             }
             rows => rows?,
@@ -112,7 +115,7 @@ impl PostgresProvider {
     async fn examine_standbys(&self) -> Result<Option<Finding>> {
         let rows = match self.store.select(STANDBYS, &[]).await {
             Err(error) if error.is_denied() => {
-                return Ok(Some(Finding::fine(
+                return Ok(Some(Finding::unknown(
                     "whether there are asynchronous standbys is unknown; query \
                      `pg_stat_replication` as a user who may read it",
                 )));
@@ -123,7 +126,7 @@ impl PostgresProvider {
         let count = |name| rows.first().map_or(Ok(0), |row| column::<i64>(row, name));
         let standbys = count("standbys")?;
         if standbys == 0 && count("consumers")? > 0 {
-            return Ok(Some(Finding::fine(
+            return Ok(Some(Finding::unknown(
                 "whether a logical consumer can replace this server is unknown; if one can, name \
                  it in `synchronous_standby_names`",
             )));

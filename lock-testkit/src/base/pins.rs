@@ -63,8 +63,9 @@ impl Pins {
     fn covers(&self, skip: &Skip) -> bool {
         match skip.kind {
             SkipKind::Unsupported => true,
-            // Whether the slow cases run is up to the environment, not to the subject.
-            SkipKind::OptIn => self.is_strict && !skip.reason.contains("`LOCK_TESTKIT_SLOW`"),
+            SkipKind::OptIn => self.is_strict,
+            // Whether these cases run is up to the environment, not to the subject.
+            SkipKind::Lengthy => false,
             SkipKind::Slow | SkipKind::Inconclusive => self.is_strict && self.is_virtual,
         }
     }
@@ -85,7 +86,7 @@ mod tests {
         for (kind, reason, in_real_time, in_virtual_time) in [
             (SkipKind::Unsupported, "it needs a hook", true, true),
             (SkipKind::OptIn, "it needs batches", true, true),
-            (SkipKind::OptIn, "set `LOCK_TESTKIT_SLOW` to run it", false, false),
+            (SkipKind::Lengthy, "it takes minutes", false, false),
             (SkipKind::Slow, "it stalled", false, true),
             (SkipKind::Inconclusive, "nobody raced", false, true),
         ] {

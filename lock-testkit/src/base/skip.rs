@@ -9,10 +9,11 @@ pub enum SkipKind {
     /// The subject lacks a capability or a hook. This is the only kind that is pinned, unless the
     /// list of pins is strict.
     Unsupported,
-    /// The case runs only on request: it takes minutes and `LOCK_TESTKIT_SLOW` is not set, or it
-    /// tests optional behaviour that a hook or the `Batch` trait declares. Newer cases also use this
-    /// for a missing capability, so that older lists of skips keep passing.
+    /// The case tests optional behaviour that a hook or the `Batch` trait declares. Newer cases also
+    /// use this for a missing capability, so that older lists of skips keep passing.
     OptIn,
+    /// The case takes minutes, and `LOCK_TESTKIT_SLOW` is not set.
+    Lengthy,
     /// The machine or the store was too slow for the case to prove anything.
     Slow,
     /// The situation that the case tests did not arise in this run.
@@ -24,7 +25,7 @@ impl SkipKind {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Unsupported => "unsupported",
-            Self::OptIn => "opt-in",
+            Self::OptIn | Self::Lengthy => "opt-in",
             Self::Slow => "slow",
             Self::Inconclusive => "inconclusive",
         }

@@ -175,7 +175,7 @@ impl Summary {
             let count = cases.len();
             let names = cases.join(", ");
             let _ = match kind {
-                SkipKind::Unsupported | SkipKind::OptIn => {
+                SkipKind::Unsupported | SkipKind::OptIn | SkipKind::Lengthy => {
                     writeln!(text, "    {count} skipped because {reason}{}", format_codes(cases))
                 }
                 SkipKind::Slow | SkipKind::Inconclusive => {

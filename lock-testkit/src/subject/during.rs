@@ -120,7 +120,7 @@ impl Subject {
         let is_skipped = !self.is_virtual() && std::env::var_os("LOCK_TESTKIT_SLOW").is_none();
         if is_skipped {
             self.skip(
-                SkipKind::OptIn,
+                SkipKind::Lengthy,
                 "it takes minutes of real time; set `LOCK_TESTKIT_SLOW` to run it",
             );
         }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::limits;
-use crate::backend::is_request_timeout;
 use crate::clock::Moment;
 use crate::error::{Error, Operation};
 use crate::holding::hold::Hold;
@@ -15,7 +14,7 @@ use crate::observe::{EventKind, HoldOutcome};
 /// A failure leaves the outcome unknown and does not lose the lock (guarantee G3), unless it
 /// reaches the caller's limit.
 pub(super) fn record(hold: &Hold, mut error: Error, began: Moment) -> Error {
-    let is_timeout = is_request_timeout(&error);
+    let is_timeout = error.is_request_timeout();
     if is_timeout && limits::has_too_short_ttl(hold) {
         error = error.prefixed(format_args!("{}", limits::describe_short_ttl(hold)));
     }
