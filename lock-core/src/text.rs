@@ -54,7 +54,8 @@ pub(crate) fn time(what: &str, example: &str, text: &str) -> Result<Duration> {
             "{what} has the unit `M`, which could be minutes or months; write `m` or `months`"
         )),
         DurationError::Invalid(source) => {
-            Error::misconfigured(format!("{what} must be a duration such as {example}")).with_source(source)
+            Error::misconfigured(format!("{what} must be a duration such as {example}"))
+                .with_source(source)
         }
     })
 }

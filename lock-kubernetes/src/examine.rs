@@ -31,7 +31,9 @@ impl Examine for Api {
         let reply = self.call(Method::GET, "/version", Vec::new()).await?;
         let version = self.unless_refused(&reply)?;
         let mut findings = vec![match version["gitVersion"].as_str() {
-            Some(version) => Finding::fine(format!("Kubernetes {version}, namespace `{namespace}`")),
+            Some(version) => {
+                Finding::fine(format!("Kubernetes {version}, namespace `{namespace}`"))
+            }
             None => Finding::unknown(format!(
                 "Kubernetes of an unknown version (check it with `kubectl version`), namespace \
                  `{namespace}`"

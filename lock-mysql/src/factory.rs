@@ -26,7 +26,11 @@ use crate::provider::MysqlProvider;
 /// ```
 pub fn factory() -> impl ProviderFactory {
     RegisterFactory::new(&["mysql", "mariadb"], MysqlConfig::from_url, MysqlProvider::connect)
-        .with_aliases(&[("mysql2", "mysql"), ("mysql+pymysql", "mysql"), ("mysql+mysqldb", "mysql")])
+        .with_aliases(&[
+            ("mysql2", "mysql"),
+            ("mysql+pymysql", "mysql"),
+            ("mysql+mysqldb", "mysql"),
+        ])
         .lazy(|config| info(config, config.server()))
         .with_queue_if(|config| config.queue)
         .with_listing()

@@ -16,8 +16,8 @@ use object_store::{Attribute, Attributes, GetOptions, PutMode, PutOptions, Updat
 use crate::clouds::{Dialect, Opened};
 use crate::config::ObjectStoreConfig;
 use crate::error::{self, Refusal, header};
-use crate::spacing::WriteSpacing;
 use crate::retention::{LONGEST_KEEP, Retention};
+use crate::spacing::WriteSpacing;
 use crate::transport::{Exchange, Slot, is_ours};
 
 /// The name of the metadata with the time until which an object must be kept, in seconds since the

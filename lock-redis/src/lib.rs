@@ -8,10 +8,10 @@ mod error;
 mod examine;
 mod factory;
 mod keys;
-#[cfg(test)]
-mod planted_bugs;
 mod net;
 mod ops;
+#[cfg(test)]
+mod planted_bugs;
 mod provider;
 mod redlock;
 mod wait;

@@ -139,7 +139,9 @@ fn or_unknown(
     unknown: &str,
 ) -> leasehold::Result<Vec<Finding>> {
     match checked {
-        Err(error) if error.is_denied() => Ok(vec![Finding::unknown(format!("{unknown}: {error:#}"))]),
+        Err(error) if error.is_denied() => {
+            Ok(vec![Finding::unknown(format!("{unknown}: {error:#}"))])
+        }
         checked => checked,
     }
 }
@@ -221,7 +223,9 @@ fn judge_skew(locks: &LockClient, skew: Duration, is_cluster: bool) -> Finding {
         )
     } else if locks.info().name() == "quorum" {
         // The client proposes the token, and a node whose clock is behind accepts it.
-        Finding::unknown("the nodes' clocks are unknown; check on each node that NTP synchronizes it")
+        Finding::unknown(
+            "the nodes' clocks are unknown; check on each node that NTP synchronizes it",
+        )
     } else if is_cluster {
         // The token came from the master that serves the test key.
         Finding::unknown(

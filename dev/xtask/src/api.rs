@@ -16,14 +16,16 @@ const FACADE: &str = "leasehold";
 /// Fails if a program that compiles against the newest release might no longer compile, although
 /// the version number promises that it does.
 pub(crate) fn check() -> Result<String> {
-    let commit = releases::newest();
-    let exists = |object: String| output(command(&format!("git cat-file -e {object}"))).is_ok();
-    if !exists(format!("{commit}^{{commit}}")) {
-        return Err(format!(
-            "released commit {commit} is not in the history; run `git fetch --unshallow`"
-        ));
+    let commit = releases::newest()?;
+    let manifest = output(command(&format!("git show {commit}:Cargo.toml")))?;
+    let released = manifest.lines().find_map(|line| line.strip_prefix("version = "));
+    let released = released.ok_or("the release has no version")?.trim_matches('"');
+    let current = manifest::version()?;
+    if !is_compatible(released, &current) {
+        return Ok(format!("not compared, since {current} may break the programs of {released}"));
     }
 
+    let exists = |object: String| output(command(&format!("git cat-file -e {object}"))).is_ok();
     let tool = tools::from_crates_io("cargo-semver-checks")?;
     let mut others = manifest::libraries()?;
     others.retain(|name| name != FACADE && exists(format!("{commit}:{name}/Cargo.toml")));
@@ -36,6 +38,12 @@ pub(crate) fn check() -> Result<String> {
     ];
     try_all(outcomes, |outcome| outcome)?;
     Ok(format!("{} crates against {commit:.7}", others.len() + 1))
+}
+
+/// Returns whether two versions agree up to their first part that is not zero, as Cargo requires.
+fn is_compatible(one: &str, other: &str) -> bool {
+    let mut parts = one.split('.').zip(other.split('.'));
+    parts.find(|parts| *parts != ("0", "0")).is_none_or(|(one, other)| one == other)
 }
 
 /// Runs `cargo-semver-checks` on some crates.
@@ -60,4 +68,15 @@ fn compare_exports(commit: &str) -> Result {
         true => Ok(()),
         false => Err(format!("`{FACADE}::{}` differs from {commit:.7}", export.name)),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_compatible;
+
+    #[test]
+    fn the_first_part_that_is_not_zero_decides() {
+        assert!(is_compatible("0.2.0", "0.2.7") && is_compatible("1.2.0", "1.3.0"));
+        assert!(!is_compatible("0.1.3", "0.2.0") && !is_compatible("0.2.0", "1.2.0"));
+    }
 }

@@ -86,9 +86,7 @@ fn dispatch(args: &[&str]) -> Result<ExitCode> {
         ["test"] => test::quick(),
         ["test", "ci"] => test::ci(),
         ["test", "portable"] => test::portable(),
-        ["test", "release", ref parts @ ..] => {
-            test::release(parts)
-        }
+        ["test", "release", ref parts @ ..] => test::release(parts),
         ["test", "--", ref extra @ ..] => test::cargo_test(extra),
         ["test", ref names @ ..] => test::stores_or_parts(names),
         ["list"] => test::list(),

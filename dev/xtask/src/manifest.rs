@@ -56,11 +56,6 @@ pub(crate) fn features(member: &str) -> Result<Vec<String>> {
     Ok(find(workspace()?, member)?.features())
 }
 
-/// Like [`features`], but for another checkout of the workspace.
-pub(crate) fn features_in(checkout: &Path, member: &str) -> Result<Vec<String>> {
-    Ok(find(&load(checkout)?, member)?.features())
-}
-
 /// Returns the arguments of `cargo rustdoc` that a member's settings for docs.rs stand for. They
 /// end with those for rustdoc itself.
 pub(crate) fn docs_rs_arguments(member: &str) -> Result<Vec<String>> {
@@ -117,15 +112,15 @@ fn find<'a>(members: &'a [Member], directory: &str) -> Result<&'a Member> {
 
 /// Returns the members of this workspace. Only the first call runs Cargo.
 fn workspace() -> Result<&'static [Member]> {
-    static MEMBERS: LazyLock<Result<Vec<Member>>> = LazyLock::new(|| load(Path::new(".")));
+    static MEMBERS: LazyLock<Result<Vec<Member>>> = LazyLock::new(load);
     MEMBERS.as_deref().map_err(String::clone)
 }
 
-/// Returns the members of the workspace in a checkout, the published ones first.
-fn load(checkout: &Path) -> Result<Vec<Member>> {
+/// Returns the members of the workspace with the published ones first.
+fn load() -> Result<Vec<Member>> {
     // With `--no-deps`, Cargo needs neither the network nor the lock file.
-    let mut command = cargo("metadata --no-deps --format-version 1 --manifest-path");
-    command.arg(checkout.join("Cargo.toml")).stderr(Stdio::inherit());
+    let mut command = cargo("metadata --no-deps --format-version 1");
+    command.stderr(Stdio::inherit());
     let metadata: Value = serde_json::from_str(&output(command)?)
         .map_err(|error| format!("invalid output from `cargo metadata`: {error}"))?;
 

@@ -99,7 +99,9 @@ impl Report {
         let mut report = Self::default();
         for line in text.lines() {
             let columns: Vec<_> = line.split('\t').collect();
-            let [suite, case, guarantees, outcome, _seconds, kind, count, messages, ..] = columns[..] else {
+            let [suite, case, guarantees, outcome, _seconds, kind, count, messages, ..] =
+                columns[..]
+            else {
                 continue;
             };
             let suite = report.0.entry(suite.to_owned()).or_default();
@@ -107,13 +109,13 @@ impl Report {
             for id in guarantees.split(", ").filter_map(|cited| cited.strip_prefix("guarantee ")) {
                 suite.guarantees.entry(id.to_owned()).or_default().add(outcome);
             }
-                suite.reruns += count.parse::<usize>().unwrap_or_default();
-                let reruns = messages.split(" ;; ").filter(|why| !why.is_empty());
-                suite.notes.extend(reruns.map(|why| format!("rerun {case} after: {why}")));
-                if matches!(kind, "slow" | "inconclusive") {
-                    let reason = outcome.trim_start_matches("not shown: ");
-                    suite.notes.push(format!("skipped {case} in this run ({kind}): {reason}"));
-                }
+            suite.reruns += count.parse::<usize>().unwrap_or_default();
+            let reruns = messages.split(" ;; ").filter(|why| !why.is_empty());
+            suite.notes.extend(reruns.map(|why| format!("rerun {case} after: {why}")));
+            if matches!(kind, "slow" | "inconclusive") {
+                let reason = outcome.trim_start_matches("not shown: ");
+                suite.notes.push(format!("skipped {case} in this run ({kind}): {reason}"));
+            }
             if outcome == "failed" {
                 suite.notes.push(format!("FAILED {case}"));
             }

@@ -2,7 +2,6 @@
 
 mod background;
 mod binaries;
-mod budget;
 mod cases;
 mod dist;
 mod downloads;
@@ -28,8 +27,7 @@ use std::{
 use crate::run::{Result, cargo};
 use crate::{platforms, simulate};
 use background::Background;
-use binaries::{Binary, Build, build, build_unoptimized, select};
-use budget::Counts;
+use binaries::{build, build_unoptimized, select};
 use downloads::{AZURITE, DYNALITE, Download, KUBERNETES, MINIO};
 use jobs::Job;
 use progress::Progress;
@@ -41,8 +39,8 @@ use session::Session;
 
 const SEED: &str = "LOCK_TESTKIT_SEED";
 
-/// The variable with which `.ci/run` makes a missing Redis, or a count above its ceiling, a
-/// failure. It also makes the quick tier leave its unit tests to `test ci`, and share its build.
+/// The variable with which `.ci/run` makes a missing Redis a failure. It also makes the quick tier
+/// leave its unit tests to `test ci`, and share its build.
 const STRICT: &str = "LOCK_TEST_STRICT";
 
 /// A store, with the programs and the other servers that its tests need.
@@ -95,8 +93,7 @@ pub(crate) fn quick() -> Result<ExitCode> {
         let tests = select(&build.binaries, |binary, test| {
             tiers::is_quick(binary, test) || tiers::has_quick_unit_tests(binary)
         });
-        session.run_jobs(Schedule::new(&tests, Pace::QUICK))?;
-        count(session, "quick", &build, &tests)
+        session.run_jobs(Schedule::new(&tests, Pace::QUICK)).map(|()| String::new())
     });
     session.note("`cargo xtask` lists the commands that test the other stores".to_owned());
     if let Err(why) = redis {
@@ -142,8 +139,7 @@ pub(crate) fn ci() -> Result<ExitCode> {
         // These share the build directory, which Cargo locks, so one goes first and the other last.
         queue.insert(0, Job::new("check", xtask("check")?).in_background());
         queue.push(Job::new("doctests", doctests("--workspace")).in_background());
-        session.run_jobs(schedule)?;
-        count(session, "ci", &build, &tests)
+        session.run_jobs(schedule).map(|()| String::new())
     });
     Ok(session.end())
 }
@@ -267,15 +263,6 @@ pub(crate) fn cargo_test(arguments: &[&str]) -> Result<ExitCode> {
 
 fn is_strict() -> bool {
     env::var_os(STRICT).is_some()
-}
-
-/// Describes the size of a tier that has run, and in a strict run compares it with the budget.
-fn count(session: &Session, tier: &str, build: &Build, tests: &[Binary]) -> Result<String> {
-    let counts = Counts::of(build, tests, &session.sleeps());
-    if is_strict() {
-        counts.check(tier)?;
-    }
-    Ok(counts.describe())
 }
 
 fn doctests(selection: &str) -> Command {

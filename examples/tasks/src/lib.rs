@@ -1,4 +1,10 @@
 //! The most common uses of a lock. Each module stands alone, so you can copy it with its tests.
+//!
+//! * [`per_user`]: one request at a time for each user in axum, including a streamed body.
+//! * [`cache`]: filling a cache once across processes, even if the first attempt fails.
+//! * [`migrations`]: running migrations at startup, when several replicas start together.
+//! * [`worker`]: passing a lock to a worker, with duplicate deliveries and expired tickets.
+//! * [`partitions`]: spreading partitions evenly over workers as they join and die.
 
 pub mod cache;
 pub mod migrations;

@@ -31,6 +31,8 @@ impl Error {
     #[doc(hidden)]
     pub fn topic(&self) -> Option<&Topic> {
         let chain = std::iter::successors(Some(self as &dyn StdError), |&error| error.source());
-        chain.filter_map(<dyn StdError>::downcast_ref::<Self>).find_map(|error| error.0.topic.as_ref())
+        chain
+            .filter_map(<dyn StdError>::downcast_ref::<Self>)
+            .find_map(|error| error.0.topic.as_ref())
     }
 }

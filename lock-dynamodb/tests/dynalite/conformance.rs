@@ -86,7 +86,12 @@ conformance!(dynamodb, || async {
     Subject::new(connect(&table.name, proxy.port).await.unwrap())
         .another(connect(&table.name, proxy.port).await.unwrap())
         .neighbour(connect(&new_table(), SERVER.port).await.unwrap())
-        .expects(lock_core::__private::CAPABILITIES.iter().copied().filter(|one| *one != Capability::HandOver))
+        .expects(
+            lock_core::__private::CAPABILITIES
+                .iter()
+                .copied()
+                .filter(|one| *one != Capability::HandOver),
+        )
         .cut_with(move || {
             cutting.cut();
             ready(())

@@ -8,7 +8,6 @@ use lock_core::backend::{Inspect, List, Page, Signal, async_trait};
 use lock_core::{Error, ErrorKind, Holder, LockKey, Metadata, Occupancy, Result};
 
 use super::store::Store;
-use crate::keys::{unhex};
 use crate::line::{Entry, Line};
 use crate::net::proto::{KeyValue, Range};
 use crate::net::txn::Span;

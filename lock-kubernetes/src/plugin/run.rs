@@ -114,7 +114,8 @@ fn parse(output: &str) -> Option<Issued> {
     token.iter_mut().for_each(|token| token.set_sensitive(true));
     let certificate = field("clientCertificateData").zip(field("clientKeyData"));
     let certificate = certificate.map(|(certificate, key)| (certificate.into(), key.into()));
-    let expires = field("expirationTimestamp").and_then(|time| time.parse::<Timestamp>().ok()).map(Into::into);
+    let expires = field("expirationTimestamp")
+        .and_then(|time| time.parse::<Timestamp>().ok()?.try_into().ok());
     (token.is_some() || certificate.is_some()).then_some(Issued { token, certificate, expires })
 }
 

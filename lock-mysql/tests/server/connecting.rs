@@ -137,7 +137,7 @@ async fn tls_verifies_the_server() {
         ("127.0.0.1", format!("&sslmode=require&ca={ca}"), "for another host name"),
         ("localhost", "&sslmode=require".to_owned(), "set `ca`"),
         ("localhost", "&sslmode=require&ca=/no/such.pem".to_owned(), "cannot be read"),
-        ("localhost", String::new(), "`sslmode=require`"),
+        ("localhost", "&sslmode=disable".to_owned(), "`sslmode=require`"),
     ] {
         let error = connect(host, &options).await.unwrap_err();
         assert!(error.contains(expected), "{options}: {error}");

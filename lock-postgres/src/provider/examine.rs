@@ -1,8 +1,8 @@
 //! Health checks of the database, for operators.
 
 use async_trait::async_trait;
-use lock_core::__private::encryption_finding;
 use lock_core::__private::Topic;
+use lock_core::__private::encryption_finding;
 use lock_core::Result;
 use lock_core::backend::{Examine, Finding};
 
@@ -59,7 +59,8 @@ impl Examine for PostgresProvider {
                              functions."
                         .to_owned(),
                 };
-                let what = format!("the schema `{schema}` has version {version}, in which {defects}");
+                let what =
+                    format!("the schema `{schema}` has version {version}, in which {defects}");
                 let cause = failure.unwrap_or(HOW_TO_UPGRADE).to_owned();
                 Finding::problem(what, advice).with_topic(Some(Topic::OutdatedSchema { cause }))
             }

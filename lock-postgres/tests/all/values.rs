@@ -220,8 +220,8 @@ async fn contents_stay_out_of_the_drivers_log() {
     // A single request, and a batch of renewals.
     let provider = PostgresProvider::connect(PostgresConfig::new(database.config())).await.unwrap();
     let owner = OwnerToken::mint().unwrap();
-    let claim = Claim::new(LockKey::new("logged key 2").unwrap(), owner.clone(), Ttl::MIN);
-    provider.lock(claim.clone()).try_acquire().await.unwrap();
+    let claim = Claim::new(LockKey::new("logged key 2").unwrap(), owner, Ttl::MIN);
+    let _ = provider.lock(claim.clone()).try_acquire().await.unwrap();
     provider.renew_batch(&[claim]).await.unwrap();
 
     log::set_max_level(log::LevelFilter::Off);

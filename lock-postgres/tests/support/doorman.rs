@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use lock_harness::Proxy;
 use lock_harness::proxy::Action;
 
-/// A proxy that decides on each connection's startup message.
+const SSL_REQUEST: &[u8] = b"\0\0\0\x08\x04\xd2\x16\x2f";
+
+/// A proxy that offers no TLS, and decides on each connection's startup message.
 pub(crate) struct Doorman {
     pub(crate) port: u16,
     asked: Arc<AtomicBool>,
@@ -49,12 +51,15 @@ impl Doorman {
         let proxy = Proxy::with_filter(server, move |_| {
             let mut greet = Some(greet.clone());
             let asked = Arc::clone(&shared);
-            move |_, bytes: &[u8]| match greet.take() {
-                Some(greet) => greet(bytes),
-                None => {
-                    asked.store(true, Ordering::SeqCst);
-                    Action::Forward
+            move |_, bytes: &[u8]| {
+                if bytes == SSL_REQUEST {
+                    return Action::Reply(b"N".to_vec());
                 }
+                let Some(greet) = greet.take() else {
+                    asked.store(true, Ordering::SeqCst);
+                    return Action::Forward;
+                };
+                greet(bytes)
             }
         });
         Self { port: proxy.port, asked, _proxy: proxy }

@@ -204,6 +204,8 @@ async fn cluster_client_replaces_a_retired_user() {
 pub(crate) fn password_in(known: Arc<Mutex<String>>) -> lock_core::connection::CredentialSource {
     lock_core::connection::CredentialSource::from_fn(move |_| {
         let password = known.lock().unwrap().clone();
-        std::future::ready(std::io::Result::Ok(lock_core::connection::Credentials::from_password(password)))
+        std::future::ready(std::io::Result::Ok(lock_core::connection::Credentials::from_password(
+            password,
+        )))
     })
 }

@@ -1,20 +1,14 @@
 //! How much work the suites do in this workspace's own test runs.
 //!
-//! `cargo xtask test` selects a tier with `LOCK_TESTKIT_TIER`, and adds up the file that
-//! `LOCK_TESTKIT_SLEEPS` names. Both variables need the `internals` feature and are not public API.
+//! `cargo xtask test` selects a tier with `LOCK_TESTKIT_TIER`, which needs the `internals` feature
+//! and is not public API.
 
 use std::ffi::OsString;
-use std::fs::OpenOptions;
-use std::io::Write as _;
-use std::time::Duration;
 
 /// The families of cases that test what the locks of one provider share, such as its batches,
 /// subscriptions and connections.
 pub(crate) const NEED_ONE_PROVIDER: [&str; 6] =
     ["batch_renewal", "coalescing", "connections", "hints", "leaks", "one_owner_many_keys"];
-
-/// Shorter sleeps are mostly polls, whose number depends on the speed of the machine.
-const SHORTEST_COUNTED_SLEEP: Duration = Duration::from_millis(50);
 
 /// A level of effort.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,19 +43,6 @@ impl Tier {
     /// on two.
     pub(crate) fn runs_alone(self, family: &str) -> bool {
         self != Self::Ci || NEED_ONE_PROVIDER.iter().any(|name| family.starts_with(name))
-    }
-}
-
-/// Records that a case has asked to sleep in real time.
-pub(crate) fn count_sleep(time: Duration) {
-    let Some(path) = variable("LOCK_TESTKIT_SLEEPS") else { return };
-    if time >= SHORTEST_COUNTED_SLEEP {
-        // A single write keeps lines from concurrent processes from interleaving.
-        let line = format!("{}\n", time.as_millis());
-        let file = OpenOptions::new().append(true).create(true).open(&path);
-        if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
-            panic!("failed to write to {}: {error}", path.display());
-        }
     }
 }
 

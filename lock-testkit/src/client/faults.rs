@@ -84,7 +84,7 @@ pub(super) async fn distant_readers_keep_their_locks(store: &Store) -> Verdict {
         });
     }
 
-    store.pass(ttl + ttl / 10).await;
+    tokio::time::sleep(ttl + ttl / 10).await;
     let kept = release_all(store, guards, ttl, "distant readers").await;
     over.cancel();
     kept?;
@@ -172,7 +172,7 @@ pub(super) async fn calls_time_out_while_the_store_is_frozen(store: &Store) -> V
         }
     };
     let _renewing: JoinSet<()> = guards.into_iter().map(renew).collect();
-    store.pass(request).await;
+    tokio::time::sleep(request).await;
 
     // A call waits for a slot, for a renewal in flight and for its response, with a timeout each.
     let limit = 6 * request;

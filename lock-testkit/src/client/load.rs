@@ -108,7 +108,7 @@ pub(super) async fn many_renewed_locks_are_kept(store: &Store) -> Verdict {
     }
     let guards = acquiring.join_all().await;
 
-    store.pass(ttl + ttl / 10).await;
+    tokio::time::sleep(ttl + ttl / 10).await;
     let mut releasing = JoinSet::new();
     for guard in guards {
         releasing.spawn(async move {

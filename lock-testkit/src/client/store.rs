@@ -55,14 +55,6 @@ impl Store {
         Prefixed::new(provider, &self.prefix).unwrap()
     }
 
-    /// Sleeps for a time that makes up much of a case's duration.
-    pub(super) async fn pass(&self, time: Duration) {
-        if !self.is_virtual() {
-            crate::base::tier::count_sleep(time);
-        }
-        tokio::time::sleep(time).await;
-    }
-
     /// Connects a [`patient`] client, or skips the case if the store lacks a capability.
     pub(super) async fn client(&self, capabilities: &[Capability]) -> Result<LockClient, Skip> {
         let locks = patient(self.provider().await);

@@ -16,7 +16,6 @@ use super::state::RunState;
 use crate::base::pace::Pace;
 use crate::base::pins::Pins;
 use crate::base::skip::{Skip, SkipKind};
-use crate::base::tier::count_sleep;
 use crate::tracking::handle::Handle;
 use crate::tracking::resend::{Resending, Resends};
 use crate::tracking::slot::Slot;
@@ -267,10 +266,6 @@ impl Subject {
     /// Sleeps on the provider's clock.
     #[track_caller]
     pub(crate) fn pass(&self, time: Duration) -> impl Future<Output = ()> + Send + use<> {
-        if !self.is_virtual() {
-            // A busy machine lengthens the unit, which must not raise the count.
-            count_sleep(time.mul_f64(self.preferred_unit().div_duration_f64(self.units(1))));
-        }
         let step = self.during.steps.step(Action::Pass(time));
         let sleep = self.clock().sleep(time);
         async move {

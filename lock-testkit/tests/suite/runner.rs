@@ -29,10 +29,13 @@ fn capabilities_must_be_declared_exactly() {
     assert!(check("mine", Pace::Paused, case, || async { subject(None) }).is_ok());
 
     for omitted in [Capability::List, Capability::Revoke, Capability::Values] {
-        let declared = lock_core::__private::CAPABILITIES.iter().copied().filter(move |one| *one != omitted);
+        let declared =
+            lock_core::__private::CAPABILITIES.iter().copied().filter(move |one| *one != omitted);
         let subject = move || {
             let declared = declared.clone();
-            async { lock_testkit::Subject::new(lock_memory::MemoryProvider::new()).expects(declared) }
+            async {
+                lock_testkit::Subject::new(lock_memory::MemoryProvider::new()).expects(declared)
+            }
         };
         let message = check("mine", Pace::Paused, case, subject).unwrap_err();
         let message = message.downcast::<String>().unwrap();

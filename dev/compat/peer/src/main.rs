@@ -18,30 +18,20 @@
 //! | `status JOB` | prints the counters of a served job |
 
 mod contend;
-#[cfg(feature = "control")]
 mod job_control;
-#[cfg(feature = "failures")]
 mod job_failures;
-#[cfg(feature = "serve")]
 mod job_record;
-#[cfg(feature = "lock-recipes")]
 mod jobs;
 mod locks;
-#[cfg(feature = "lock-recipes")]
 mod markers;
-#[cfg(feature = "lock-mysql")]
 mod mysql;
 mod postgres;
-#[cfg(feature = "lock-recipes")]
 mod replica;
 mod resources;
 mod room;
-#[cfg(feature = "serve")]
 mod serve;
-#[cfg(feature = "tickets")]
 mod tickets;
 mod turns;
-#[cfg(feature = "values")]
 mod values;
 
 use std::error::Error;
@@ -51,7 +41,6 @@ use std::time::Duration;
 use lock_core::LockClient;
 use lock_core::registry::ProviderRegistry;
 
-#[cfg(feature = "lock-recipes")]
 use replica::Replica;
 use room::Room;
 
@@ -79,7 +68,6 @@ async fn run(args: &[&str]) -> Result {
             locks::write(&provider, prefix).await?;
             match url.split_once(':') {
                 Some(("postgres", _)) => resources::write(postgres::fence, url, prefix).await,
-                #[cfg(feature = "lock-mysql")]
                 Some(("mysql", _)) => resources::write(mysql::fence, url, prefix).await,
                 _ => Ok(()),
             }
@@ -88,14 +76,11 @@ async fn run(args: &[&str]) -> Result {
             locks::check(&provider, prefix).await?;
             match url.split_once(':') {
                 Some(("postgres", _)) => resources::check(postgres::fence, url, prefix).await,
-                #[cfg(feature = "lock-mysql")]
                 Some(("mysql", _)) => resources::check(mysql::fence, url, prefix).await,
                 _ => Ok(()),
             }
         }
-        #[cfg(feature = "values")]
         ["write-values", prefix] => values::write(&provider, prefix).await,
-        #[cfg(feature = "values")]
         ["check-values", prefix] => values::check(&provider, prefix).await,
         ["turns", name, dir, seconds, pause] => {
             let length = Duration::from_secs(seconds.parse()?);
@@ -115,64 +100,43 @@ async fn run(args: &[&str]) -> Result {
             println!("{turns} {}", wait.as_millis());
             Ok(())
         }
-        #[cfg(feature = "lock-recipes")]
         ["write-markers", prefix] => markers::write(&provider, prefix).await,
-        #[cfg(feature = "lock-recipes")]
         ["check-markers", prefix] => markers::check(&provider, prefix).await,
-        #[cfg(feature = "lock-recipes")]
         ["jobs", name, dir, start, count] => {
             let start = std::time::UNIX_EPOCH + Duration::from_millis(start.parse()?);
             let client = LockClient::new(provider);
             let room = Room::new(dir, name);
             jobs::run(&client, &room, start, count.parse()?).await
         }
-        #[cfg(feature = "lock-recipes")]
         ["loop-report", name, dir, period] => {
             Replica::new(name, dir, period)?.run_in_a_loop(&LockClient::new(provider)).await
         }
-        #[cfg(feature = "serve")]
         ["serve-report", name, dir, period] => {
             Replica::new(name, dir, period)?.serve_report(&LockClient::new(provider)).await
         }
-        #[cfg(feature = "serve")]
         ["serve-unreliable", name, dir, period] => {
             Replica::new(name, dir, period)?.serve_unreliable(provider).await
         }
-        #[cfg(feature = "serve")]
         ["write-job", prefix] => job_record::write(&provider, prefix).await,
-        #[cfg(feature = "serve")]
         ["check-job", prefix] => job_record::check(&provider, prefix).await,
-        #[cfg(feature = "control")]
         ["write-control", prefix] => job_control::write(&provider, prefix).await,
-        #[cfg(feature = "control")]
         ["check-control", prefix] => job_control::check(&provider, prefix).await,
-        #[cfg(feature = "failures")]
         ["write-failures", prefix] => job_failures::write(&provider, prefix).await,
-        #[cfg(feature = "failures")]
         ["check-failures", prefix] => job_failures::check(&provider, prefix).await,
-        #[cfg(feature = "tickets")]
         ["write-ticket", prefix] => tickets::write(&provider, prefix).await,
-        #[cfg(feature = "tickets")]
         ["check-ticket", prefix] => tickets::check(&provider, prefix).await,
-        #[cfg(feature = "serve")]
         ["status", job] => serve::print_status(&LockClient::new(provider), job).await,
         _ => Err(format!("unknown command {command:?}; see `dev/compat/peer/src/main.rs`").into()),
     }
 }
 
 fn registry() -> Result<ProviderRegistry> {
-    let registry = ProviderRegistry::new()
+    Ok(ProviderRegistry::new()
         .register(lock_redis::factory())?
-        .register(lock_postgres::factory())?;
-    #[cfg(feature = "lock-dynamodb")]
-    let registry = registry.register(lock_dynamodb::factory())?;
-    #[cfg(feature = "lock-object-store")]
-    let registry = registry.register(lock_object_store::factory())?;
-    #[cfg(feature = "lock-etcd")]
-    let registry = registry.register(lock_etcd::factory())?;
-    #[cfg(feature = "lock-mysql")]
-    let registry = registry.register(lock_mysql::factory())?;
-    #[cfg(feature = "lock-sqlite")]
-    let registry = registry.register(lock_sqlite::factory())?;
-    Ok(registry)
+        .register(lock_postgres::factory())?
+        .register(lock_dynamodb::factory())?
+        .register(lock_object_store::factory())?
+        .register(lock_etcd::factory())?
+        .register(lock_mysql::factory())?
+        .register(lock_sqlite::factory())?)
 }

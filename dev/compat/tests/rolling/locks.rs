@@ -37,26 +37,3 @@ pub(crate) fn share_values(store: &Store, versions: [&Version; 2]) {
 pub(crate) fn share_tickets(store: &Store, versions: [&Version; 2]) {
     exchange(store, versions, "ticket");
 }
-
-/// Fails if the current version's fenced values disturb the released version, or the reverse. The
-/// released version locks the same keys, and may sweep or try to migrate the store.
-pub(crate) fn keep_values(store: &Store, [released, current]: [&Version; 2]) {
-    peer(current, store, &["write-values", ""]).succeeds();
-    let functions = || match store {
-        Store::Postgres(server) => Some(server.psql(
-            "SELECT string_agg(md5(prosrc), ' ' ORDER BY oid) FROM pg_proc
-             WHERE pronamespace = 'locks'::regnamespace",
-        )),
-        _ => None,
-    };
-    let before = functions();
-    peer(released, store, &["write-locks", ""]).succeeds();
-    if released.has("lockctl") {
-        let mut list = released.command("lockctl");
-        let listed = Running::start(list.args(["list", "--url", &store.url()])).succeeds();
-        assert!(listed.contains("invoice/42") && !listed.contains("value"), "{listed}");
-    }
-    peer(released, store, &["check-locks", ""]).succeeds();
-    assert_eq!(functions(), before, "the released version has changed the schema");
-    peer(current, store, &["check-values", ""]).succeeds();
-}

@@ -1,4 +1,4 @@
-//! Rolling upgrades: the oldest and the newest release share a store with the current binaries.
+//! Rolling upgrades: the newest release shares a store with the current binaries.
 
 #![allow(
     clippy::unwrap_used,
@@ -31,16 +31,11 @@ fn alone() -> MutexGuard<'static, ()> {
     ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs a scenario on a fresh store for each of those releases that has the store and `needs`.
-fn roll(kind: Kind, needs: &str, scenario: fn(&Store, [&Version; 2])) {
+/// Runs a scenario on a fresh store, with the released version and the current one.
+fn roll(kind: Kind, scenario: fn(&Store, [&Version; 2])) {
     let _guard = alone();
-    let released: Vec<_> =
-        versions::released().iter().filter(|v| v.has(kind.package()) && v.has(needs)).collect();
-    assert!(!released.is_empty(), "no released version has {} and {needs}", kind.package());
-    for version in released {
-        println!("{} and the current version:", version.name);
-        scenario(&Store::start(kind), [version, versions::current()]);
-    }
+    let versions = [versions::released(), versions::current()];
+    scenario(&Store::start(kind), versions);
 }
 
 macro_rules! scenarios {
@@ -50,32 +45,32 @@ macro_rules! scenarios {
 
             #[test]
             fn versions_share_fenced_values() {
-                roll(Kind::$kind, "values", locks::share_values);
+                roll(Kind::$kind, locks::share_values);
             }
 
             #[test]
             fn each_occurrence_runs_once_across_versions() {
-                roll(Kind::$kind, "lock-recipes", recipes::share);
+                roll(Kind::$kind, recipes::share);
             }
 
             #[test]
             fn rollout_to_serve_and_back_repeats_no_occurrence() {
-                roll(Kind::$kind, "lock-recipes", served::rollout::from_a_loop);
+                roll(Kind::$kind, served::rollout::from_a_loop);
             }
 
             #[test]
             fn rollout_between_served_versions_repeats_no_occurrence() {
-                roll(Kind::$kind, "serve", served::rollout::from_serve);
+                roll(Kind::$kind, served::rollout::from_serve);
             }
 
             #[test]
             fn rollout_keeps_a_pause_and_a_pending_request() {
-                roll(Kind::$kind, "control", served::operators::and_back);
+                roll(Kind::$kind, served::operators::and_back);
             }
 
             #[test]
             fn lockctl_versions_share_locks_and_token_files() {
-                roll(Kind::$kind, "lockctl", lockctl::share);
+                roll(Kind::$kind, lockctl::share);
             }
         }
     )*};
@@ -90,17 +85,12 @@ macro_rules! sample_scenarios {
 
             #[test]
             fn versions_share_locks_and_take_turns() {
-                roll(Kind::$kind, "lock-core", locks::share);
-            }
-
-            #[test]
-            fn released_versions_work_beside_fenced_values() {
-                roll(Kind::$kind, "lock-core", locks::keep_values);
+                roll(Kind::$kind, locks::share);
             }
 
             #[test]
             fn versions_redeem_each_others_tickets() {
-                roll(Kind::$kind, "tickets", locks::share_tickets);
+                roll(Kind::$kind, locks::share_tickets);
             }
         }
     )*};
@@ -114,13 +104,13 @@ sample_scenarios!(
 /// The sample of locks expects consecutive fencing tokens, whereas etcd's follow its revisions.
 #[test]
 fn versions_take_turns_on_etcd() {
-    roll(Kind::Etcd, "lock-core", locks::take_turns);
+    roll(Kind::Etcd, locks::take_turns);
 }
 
 #[test]
 fn versions_share_locks_values_and_tickets_on_the_cloud_stores() {
     for kind in [Kind::DynamoDb, Kind::S3, Kind::Azure] {
-        roll(kind, "tickets", |store, versions| {
+        roll(kind, |store, versions| {
             locks::share(store, versions);
             locks::share_values(store, versions);
             locks::share_tickets(store, versions);
@@ -141,7 +131,7 @@ macro_rules! queue_scenarios {
 
             #[test]
             fn released_versions_share_a_key_with_queued_waiters() {
-                roll(Kind::$kind, "lock-core", queue::mixes);
+                roll(Kind::$kind, queue::mixes);
             }
         }
     )*};

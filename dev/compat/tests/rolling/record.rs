@@ -45,7 +45,7 @@ fn record_fixture() {
         peer(&version, &store, &["write-ticket", ""]).succeeds();
     }
     peer_at(&version, &url, &[command, ""]).succeeds();
-    if command == "write-locks" && version.has("values") {
+    if command == "write-locks" {
         peer(&version, &store, &["write-values", ""]).succeeds();
     }
 

@@ -3,7 +3,7 @@
 use lock_harness::{azurite, dynamodb, etcd, minio, mysql, postgres, redis};
 use tempfile::TempDir;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     Redis,
     Postgres,
@@ -13,20 +13,6 @@ pub(crate) enum Kind {
     DynamoDb,
     S3,
     Azure,
-}
-
-impl Kind {
-    pub(crate) fn package(self) -> &'static str {
-        match self {
-            Self::Redis => "lock-redis",
-            Self::Postgres => "lock-postgres",
-            Self::Mysql => "lock-mysql",
-            Self::Sqlite => "lock-sqlite",
-            Self::Etcd => "lock-etcd",
-            Self::DynamoDb => "lock-dynamodb",
-            Self::S3 | Self::Azure => "lock-object-store",
-        }
-    }
 }
 
 pub(crate) enum Store {

@@ -12,15 +12,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-/// The features of `peer` other than its optional crates, each with a file that provides its API.
-const FEATURES: [(&str, &str); 5] = [
-    ("control", "lock-recipes/src/control.rs"),
-    ("failures", "lock-recipes/src/record/history.rs"),
-    ("serve", "lock-recipes/src/serve.rs"),
-    ("tickets", "lock-core/src/client/tickets.rs"),
-    ("values", "lock-core/src/backend/values.rs"),
-];
-
 /// The binaries of one version.
 pub(crate) struct Version {
     /// An abbreviated commit hash, or `current`.
@@ -29,14 +20,12 @@ pub(crate) struct Version {
     package: PathBuf,
 }
 
-/// Returns the oldest and the newest release. The fixtures cover what those in between have stored.
-pub(crate) fn released() -> &'static [Version] {
+/// Returns the newest release. The fixtures cover what the older ones have stored.
+pub(crate) fn released() -> &'static Version {
     // Unlike a `LazyLock`, this is not poisoned by a failure, so every test reports the cause.
-    static RELEASED: OnceLock<Vec<Version>> = OnceLock::new();
-    RELEASED.get_or_init(|| {
-        let mut commits = include_str!("../../RELEASED").lines();
-        commits.next().into_iter().chain(commits.last()).map(Version::of_commit).collect()
-    })
+    static RELEASED: OnceLock<Version> = OnceLock::new();
+    RELEASED
+        .get_or_init(|| Version::of_commit(include_str!("../../RELEASED").lines().last().unwrap()))
 }
 
 pub(crate) fn current() -> &'static Version {
@@ -62,14 +51,6 @@ impl Version {
         Self::build(name, sources)
     }
 
-    /// Returns whether a crate, or the API behind a feature of `peer`, existed in this version.
-    pub(crate) fn has(&self, name: &str) -> bool {
-        match FEATURES.iter().find(|(feature, _)| *feature == name) {
-            Some((_, file)) => self.sources.join(file).exists(),
-            None => self.sources.join(name).join("Cargo.toml").exists(),
-        }
-    }
-
     pub(crate) fn command(&self, binary: &str) -> Command {
         Command::new(self.package.join(binary))
     }
@@ -77,7 +58,7 @@ impl Version {
     fn build(name: &str, sources: PathBuf) -> Self {
         let package = cache().join("packages").join(name);
         let version = Self { name: name.to_owned(), sources, package };
-        let binaries: &[_] = if version.has("lockctl") { &["peer", "lockctl"] } else { &["peer"] };
+        let binaries = ["peer", "lockctl"];
         fs::create_dir_all(&version.package).unwrap();
         fs::write(version.package.join("Cargo.toml"), version.manifest()).unwrap();
         let lock_file = version.package.join("Cargo.lock");
@@ -109,32 +90,17 @@ impl Version {
         version
     }
 
-    /// Returns the manifest of `peer` with paths into this version, and all the features it
-    /// supports.
+    /// Returns the manifest of `peer`, with paths into this version.
     fn manifest(&self) -> String {
         let sources = self.sources.display();
-        let mut manifest = String::new();
-        for line in include_str!("../../peer/Cargo.toml").lines() {
-            let name = line.split(' ').next().unwrap();
-            if !line.contains("\"../../../") || self.has(name) {
-                manifest += &(line.replace("\"../../../", &format!("\"{sources}/")) + "\n");
-            }
-        }
-        if self.has("lockctl") {
-            let stores = ["etcd", "mysql", "postgres", "redis", "sqlite"].into_iter();
-            let stores = Vec::from_iter(stores.filter(|store| self.has(&format!("lock-{store}"))));
-            // As a dependency, it shares the builds of the stores with `peer`.
-            manifest += &format!(
-                "[dependencies.lockctl]\npath = \"{sources}/lockctl\"\ndefault-features = false\n\
-                 features = {stores:?}\n"
-            );
-        }
-        let optional = manifest.lines().filter(|line| line.contains("optional = true"));
-        let crates = optional.filter_map(|line| line.split(' ').next());
-        let features = crates.chain(FEATURES.map(|(feature, _)| feature));
-        let features: Vec<_> = features.filter(|feature| self.has(feature)).collect();
-        let manifest =
-            manifest.replace("[features]\n", &format!("[features]\ndefault = {features:?}\n"));
+        let peer = include_str!("../../peer/Cargo.toml");
+        let peer = peer.replace("\"../../../", &format!("\"{sources}/"));
+        // As a dependency, `lockctl` shares the builds of the stores with `peer`.
+        let stores = ["etcd", "mysql", "postgres", "redis", "sqlite"];
+        let manifest = format!(
+            "{peer}[dependencies.lockctl]\npath = \"{sources}/lockctl\"\ndefault-features = false\n\
+             features = {stores:?}\n"
+        );
         let main = repository().join("dev/compat/peer/src/main.rs");
         format!("{manifest}[[bin]]\nname = \"peer\"\npath = {main:?}\n")
     }

@@ -11,6 +11,7 @@ mod closures;
 mod exits;
 mod interruptions;
 mod large_sets;
+mod nesting;
 mod permits;
 mod regressions;
 mod repeatability;

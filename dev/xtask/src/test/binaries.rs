@@ -1,7 +1,6 @@
 //! Builds test binaries, and lists the tests in them.
 
 use std::{
-    collections::BTreeSet,
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -18,8 +17,6 @@ pub(super) struct Binary {
     pub(super) name: String,
     /// The selected tests, which at first are all of them.
     pub(super) tests: Vec<String>,
-    /// Whether the tests are in the crate's `tests` directory.
-    pub(super) is_integration_test: bool,
     path: PathBuf,
     directory: PathBuf,
 }
@@ -30,10 +27,6 @@ pub(super) struct Build {
     /// The binaries that contain tests.
     pub(super) binaries: Vec<Binary>,
     pub(super) examples: Vec<Binary>,
-    /// The number of test binaries, including those without tests.
-    pub(super) linked: usize,
-    /// The number of crates, including the dependencies.
-    pub(super) crates: usize,
 }
 
 /// Builds targets exactly as `cargo test` would. Each selection holds Cargo's options for one
@@ -57,10 +50,8 @@ fn build_with(subcommand: &str, selections: &[impl AsRef<str>]) -> Result<Build>
         messages += &output(command)?;
     }
     let mut build = Build::default();
-    let mut crates = BTreeSet::new();
     for line in messages.lines() {
         let message: Value = serde_json::from_str(line).unwrap_or_default();
-        crates.extend(message["package_id"].as_str().map(str::to_owned));
         let Some(mut binary) = Binary::of(&message) else { continue };
         if message["profile"]["test"] == true {
             binary.tests = binary.list()?;
@@ -69,8 +60,6 @@ fn build_with(subcommand: &str, selections: &[impl AsRef<str>]) -> Result<Build>
             build.examples.push(binary);
         }
     }
-    build.crates = crates.len();
-    build.linked = build.binaries.len();
     build.binaries.retain(|binary| !binary.tests.is_empty());
     build.binaries.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(build)
@@ -85,7 +74,6 @@ impl Binary {
         Some(Self {
             name: format!("{}/{target}", directory.file_name()?.display()),
             tests: Vec::new(),
-            is_integration_test: kind == "test",
             path: message["executable"].as_str()?.into(),
             directory: directory.to_owned(),
         })

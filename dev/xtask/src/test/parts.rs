@@ -37,7 +37,7 @@ const QUIET_TARGETS: [&str; 2] = [
 ];
 
 /// The other parts, except for test targets with `test = false`, which are named `crate/target`.
-const PARTS: [Part; 21] = [
+const PARTS: [Part; 20] = [
     ("workspace", "the tests that neither CI nor another part has", suites::workspace),
     ("supervision", "`lockctl` as PID 1 and under stress; needs user namespaces", supervision),
     ("tls", "the stores built alone, on servers that offer only TLS 1.2 or only 1.3", tls),
@@ -66,10 +66,11 @@ const PARTS: [Part; 21] = [
     }),
     ("licenses", "the dependencies against `deny.toml`", |_| licenses()),
     ("api", "the public API against the newest release", |_| api::check()),
-    ("nesting", "how deeply a program can nest our futures, against the releases", |_| {
-        versions::nesting()
-    }),
-    ("released-suites", "two releases' backends on today's crates", released::run_suites),
+    (
+        "released-programs",
+        "the newest release's manual and examples on today's crates",
+        released::run,
+    ),
     ("mistakes", "that CI's suites catch plausible bugs in the Lua and the SQL", mistakes),
     ("year", "scheduled jobs in the weeks around a year's clock changes", |_| year()),
     ("model", "the large models of the quorum and the register; needs 8 GB", |_| model()),

@@ -137,12 +137,3 @@ impl Schedule {
 fn is_simulated(binary: &str, test: &str) -> bool {
     tiers::is_listed(&SIMULATED, binary, test)
 }
-
-/// Counts the integration tests that run in real time. The client's own tests are left out, since
-/// nearly all of them pause the clock.
-pub(super) fn real_time_tests(binaries: &[Binary]) -> usize {
-    let real_time =
-        |name: &str, test: &str| name != "lock-tests/client" && !is_simulated(name, test);
-    let binaries = select(binaries, real_time).into_iter();
-    binaries.filter(|binary| binary.is_integration_test).map(|binary| binary.tests.len()).sum()
-}

@@ -4,7 +4,6 @@ use std::{
     cmp::Reverse,
     ffi::OsString,
     fs,
-    path::PathBuf,
     process::{Command, ExitCode},
     time::{Duration, Instant, SystemTime},
 };
@@ -122,7 +121,7 @@ impl Session {
     /// Runs the jobs of a schedule, and adds their times to the summary.
     pub(super) fn run_jobs(&mut self, mut schedule: Schedule) -> Result {
         for job in schedule.jobs() {
-            self.prepare(job.command.env("LOCK_TESTKIT_SLEEPS", self.sleeps()));
+            self.prepare(&mut job.command);
         }
         let mut finished = jobs::run(schedule.foreground, schedule.background);
         finished.sort_by_key(|job| Reverse(job.took));
@@ -130,11 +129,6 @@ impl Session {
             self.times.push(format!("        {:>4} s  {}", job.took.as_secs(), job.name));
             job.outcome.map_err(|error| format!("{}: {error}", job.name))
         })
-    }
-
-    /// Returns the file in which the suites of the jobs record their sleeps.
-    pub(super) fn sleeps(&self) -> PathBuf {
-        self.scratch.path().join("sleeps")
     }
 
     /// Gives a command the environment of the tests.

@@ -55,7 +55,6 @@ pub(crate) fn rusqlite_range() -> Result<String> {
     let peer = peer
         // Without `bundled`, which would compile the C library for each version.
         .replace("lock-sqlite\"", "lock-sqlite\", default-features = false")
-        .replace(", optional = true", "")
         .replace("../../..", &path::absolute(".").map_err(failed)?.to_string_lossy());
 
     try_all(&ends, |version| {

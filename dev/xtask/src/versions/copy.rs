@@ -1,4 +1,4 @@
-//! Makes copies of the published crates, of today or of a release.
+//! Makes copies of the published crates.
 
 use std::{
     fs, io,
@@ -48,20 +48,4 @@ pub(super) fn link(dependent: &Path, crates: &[String], source: &Path) -> Result
         text = text.replace(&format!("path = {name:?}"), &elsewhere);
     }
     fs::write(dependent, text).map_err(failed)
-}
-
-/// Unpacks a released commit, and returns its directory.
-pub(super) fn release(commit: &str) -> Result<PathBuf> {
-    let root = tools::directory("releases")?.join(commit);
-    fs::create_dir_all(&root).map_err(|error| format!("{}: {error}", root.display()))?;
-    let archive = root.with_extension("tar");
-
-    let mut git = command(&format!("git archive {commit} --output"));
-    git.arg(&archive);
-    run(git)
-        .map_err(|error| format!("{error}; in a shallow clone, run `git fetch --unshallow`"))?;
-
-    let mut tar = command("tar -xf");
-    tar.arg(&archive).arg("-C").arg(&root);
-    run(tar).map(|()| root)
 }

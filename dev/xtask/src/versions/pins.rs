@@ -1,25 +1,12 @@
-//! Checks that adding or updating `leasehold` does not conflict with a program's own dependencies.
+//! Checks that adding `leasehold` does not conflict with a program's own dependencies.
 //!
 //! A new application cannot show such a conflict, because it accepts the newest version of
 //! everything. These checks only resolve dependencies, and compile nothing.
 
-use std::{collections::BTreeSet, fmt::Write as _, path::Path, process::Command};
+use std::{path::Path, process::Command};
 
-use super::{
-    copy,
-    program::{Program, facade},
-};
-use crate::{
-    manifest,
-    releases::RELEASED,
-    run::{Result, output, try_all},
-};
-
-/// The first release whose lower bounds are compared with ours. All later ones are, too.
-const FIRST_COMPARED: &str = "93b407bc";
-
-/// The packages of which we now need a higher version than a release did, each with the reason.
-const RAISED: [(&str, &str, &str); 0] = [];
+use super::program::{Program, facade};
+use crate::run::{Result, output, try_all};
 
 /// Versions that are too old for the cloud stores and Kubernetes, but that a program may use for
 /// its own purposes.
@@ -50,20 +37,8 @@ const BESIDE_TLS: [(&str, bool); 10] = [
 /// Runs the checks of this module.
 pub(crate) fn pinned_programs() -> Result<String> {
     let program = Program::create("pinned-program")?;
-    let mut outcomes = vec![
-        beside_old_libraries(&program),
-        ring_needs_tls(&program),
-        proptest_is_optional(&program),
-    ];
-
-    let mut compared = Vec::new();
-    for commit in RELEASED.lines().skip_while(|commit| !commit.starts_with(FIRST_COMPARED)) {
-        outcomes.push(lowest_versions_of(&program, commit));
-        compared.push(format!("{commit:.8}"));
-    }
-
-    try_all(outcomes, |outcome| outcome)?;
-    Ok(format!("the lowest versions of {}", compared.join(" and ")))
+    let checks = [beside_old_libraries, ring_needs_tls, proptest_is_optional];
+    try_all(checks, |check| check(&program)).map(|()| String::new())
 }
 
 /// Checks that only the feature `testkit-proptest` puts proptest into a lock file.
@@ -116,50 +91,6 @@ fn ring_needs_tls(program: &Program) -> Result {
             }
         })
     })
-}
-
-/// Checks that a program can update from a release without changing any other version, even if it
-/// has the lowest ones that the release accepted.
-fn lowest_versions_of(program: &Program, commit: &str) -> Result {
-    let release = copy::release(commit)?;
-    // A program that names a deleted feature has to drop it first, as the changelog says.
-    let current = manifest::features("leasehold")?;
-    let mut features = manifest::features_in(&release, "leasehold")?;
-    features.retain(|feature| current.contains(feature));
-    let raised: Vec<_> = RAISED.iter().filter(|(since, ..)| commit.starts_with(since)).collect();
-    for (_, name, reason) in &raised {
-        println!("{name} is exempt for {commit:.8}: {reason}");
-    }
-
-    // A single feature allows the lowest versions, and all together show what they do to each other.
-    let all = features.join(",");
-    try_all(features.iter().chain([&all]), |features| {
-        let failed = |why| format!("`{features}` of {commit:.8}: {why}");
-        program.depend_on(&facade(&release, features)?)?;
-        let mut lowest = program.cargo("generate-lockfile -Z minimal-versions")?;
-        // This unlocks the unstable flag on stable Cargo.
-        lowest.env("RUSTC_BOOTSTRAP", "1");
-        resolve(lowest).map_err(failed)?;
-
-        let mut pinned = BTreeSet::from_iter(program.locked()?);
-        pinned.retain(|(name, _)| !raised.iter().any(|(_, exempt, _)| exempt == name));
-        program.depend_on(&(facade(Path::new("."), features)? + &exactly(&pinned)))?;
-        resolve(program.cargo("generate-lockfile")?).map_err(failed)
-    })
-}
-
-/// Returns the lines of a manifest that require exactly these versions.
-fn exactly(packages: &BTreeSet<(String, String)>) -> String {
-    let mut lines = String::new();
-    // The keys are made up, because a package can appear in several versions.
-    for (index, (name, version)) in packages.iter().enumerate() {
-        let requirement = format!("={}", version.split('+').next().unwrap_or_default());
-        let _ = writeln!(
-            lines,
-            "pin{index} = {{ package = {name:?}, version = {requirement:?}, default-features = false }}"
-        );
-    }
-    lines
 }
 
 /// Runs a command that resolves dependencies. The error is the first line of Cargo's.

@@ -20,15 +20,18 @@ fn read_with(url: &str, vars: &str) -> Result<(Config, PostgresConfig)> {
 #[test]
 fn pgsslmode_applies_when_the_url_is_silent() {
     use TlsMode::{Disable, Prefer, Require};
+    let default = if cfg!(feature = "tls-no-provider") { Prefer } else { Disable };
     for (url, vars, expected) in [
-        ("postgres://h", "", Disable),
+        ("postgres://h", "", default),
+        ("postgres://h", "PGSSLMODE=disable", Disable),
+        ("postgres://h?ca=/ca", "PGSSLMODE=disable", Require),
         ("postgres://h", "PGSSLMODE=verify-full", Require),
-        ("postgres://h", "PGSSLMODE=prefer", Prefer),
+        ("postgres://h", "PGSSLMODE=prefer", default),
         ("postgres://h", "PGSSLMODE=allow PGSSLCERT=/c PGSSLKEY=/k", Disable),
         ("postgres://h?sslmode=disable", "PGSSLMODE=require", Disable),
         ("postgres://h?sslrootcert=system", "PGSSLMODE=prefer", Require),
-        ("postgres://h?sslrootcert=system&sslmode=prefer", "", Prefer),
-        ("postgres://h", "PGSSLROOTCERT=system", Disable),
+        ("postgres://h?sslrootcert=system&sslmode=prefer", "", default),
+        ("postgres://h", "PGSSLROOTCERT=system", default),
         #[cfg(unix)]
         ("postgres://%2Frun%2Fpg/db?sslrootcert=system", "", Disable),
         ("postgres://h?sslmode=require", "PGSSLMODE=nonsense", Require),

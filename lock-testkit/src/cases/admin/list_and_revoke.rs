@@ -320,7 +320,9 @@ pub(crate) async fn a1_e3_a_late_revocation_never_hits_a_successor(subject: &Sub
 }
 
 /// A provider that cannot list or revoke returns `Unsupported`.
-pub(crate) async fn w3_bl38_listing_and_revoking_are_refused_where_they_are_missing(subject: &Subject) {
+pub(crate) async fn w3_bl38_listing_and_revoking_are_refused_where_they_are_missing(
+    subject: &Subject,
+) {
     let client = subject.client();
     let key = subject.key("k");
     let token = FencingToken::new(1).unwrap();

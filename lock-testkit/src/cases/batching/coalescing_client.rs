@@ -194,7 +194,9 @@ async fn acquire_most(
 
 /// Concurrent acquisitions and releases of separate keys share batches that suffer one fault after
 /// another, while some members are cancelled. Every guard holds its key, and no key stays locked.
-pub(crate) async fn t4_g5_u1_faults_and_cancellations_leave_no_coalesced_key_locked(subject: &Subject) {
+pub(crate) async fn t4_g5_u1_faults_and_cancellations_leave_no_coalesced_key_locked(
+    subject: &Subject,
+) {
     if lacks_coalescing(subject) || subject.is_too_slow_for_tombstones() {
         return;
     }

@@ -266,7 +266,9 @@ pub(crate) async fn k1_u1_an_undo_is_remembered_for_every_key(subject: &Subject)
 }
 
 /// A subscriber is notified when its key is released, whatever characters the key contains.
-pub(crate) async fn k1_n1_a_release_is_reported_to_those_who_listen_for_that_key(subject: &Subject) {
+pub(crate) async fn k1_n1_a_release_is_reported_to_those_who_listen_for_that_key(
+    subject: &Subject,
+) {
     if subject.lacks(Capability::Hints) {
         return;
     }

@@ -292,7 +292,9 @@ pub(crate) async fn x1_e3_a_key_that_another_library_took_is_lost(subject: &Subj
 
 /// The queue grants nothing while a foreign lock exists. Once it is gone, waiters get the key when
 /// they retry.
-pub(crate) async fn x1_m3_the_queue_grants_nothing_while_a_foreign_lock_is_there(subject: &Subject) {
+pub(crate) async fn x1_m3_the_queue_grants_nothing_while_a_foreign_lock_is_there(
+    subject: &Subject,
+) {
     if subject.lacks(Capability::Queue) {
         return;
     }

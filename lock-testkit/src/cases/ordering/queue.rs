@@ -279,7 +279,9 @@ pub(crate) async fn u1_m3_bp5_an_undone_grant_goes_to_the_next_in_the_queue(subj
 }
 
 /// An attempt that does not wait does not join the queue.
-pub(crate) async fn m3_bp5_only_an_attempt_that_queues_and_listens_takes_a_place(subject: &Subject) {
+pub(crate) async fn m3_bp5_only_an_attempt_that_queues_and_listens_takes_a_place(
+    subject: &Subject,
+) {
     if subject.lacks(Capability::Queue) {
         return;
     }

@@ -145,7 +145,7 @@ pub(in crate::client) async fn l3_an_outage_is_not_reported_as_a_missing_leader(
         let candidate = candidate.clone();
         async move { candidate.run(async |term: Term| term.over().await).await }
     });
-    store.pass(10 * UNIT).await;
+    tokio::time::sleep(10 * UNIT).await;
     assert!(!candidate.is_leader() && candidate.unknown_for() > UNIT);
 
     faults.clear();

@@ -46,7 +46,7 @@ impl<'a> Holder<'a> {
 
     /// Checks that the locks outlast their first lease.
     async fn keeps_its_locks(&self) -> Verdict {
-        self.store.pass(self.ttl + self.ttl / 4).await;
+        tokio::time::sleep(self.ttl + self.ttl / 4).await;
         for guard in &self.guards {
             if let Err(error) = guard.check(Duration::ZERO) {
                 // The slow link leaves a lease little slack.
@@ -107,7 +107,7 @@ pub(super) async fn staggered_locks_survive_a_slow_link(store: &Store) -> Verdic
     for number in 0..12 {
         let lock = holder.locks.lock(format!("k{number}")).ttl(holder.ttl).wait_at_most(SOON);
         holder.guards.push(lock.acquire().await.unwrap());
-        store.pass(holder.ttl / 36).await;
+        tokio::time::sleep(holder.ttl / 36).await;
     }
     holder.relay.shape(late_responses(ms(1_250)));
     holder.keeps_its_locks().await

@@ -22,15 +22,15 @@ pub(crate) fn subject(bug: Option<Bug>) -> Subject {
     let another = store.with_prefix("");
     let neighbour = store.with_prefix("other:");
     Subject::new(store).another(another).neighbour(neighbour).expects([
-            Capability::Fencing,
-            Capability::FencingFloor,
-            Capability::HandOver,
-            Capability::Hints,
-            Capability::Inspect,
-            Capability::Metadata,
-            Capability::Queue,
-            Capability::ServerClock,
-        ])
+        Capability::Fencing,
+        Capability::FencingFloor,
+        Capability::HandOver,
+        Capability::Hints,
+        Capability::Inspect,
+        Capability::Metadata,
+        Capability::Queue,
+        Capability::ServerClock,
+    ])
 }
 
 fn assert_caught(bug: Bug, by: &str) {

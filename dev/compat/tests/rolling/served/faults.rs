@@ -114,12 +114,12 @@ pub(crate) fn survive(kind: Kind, seed: u64) {
     }
     service.stop_all();
 
-    println!("{}, seed {seed}: {injected:?}", kind.package());
+    println!("{kind:?}, seed {seed}: {injected:?}");
     for (job, first) in JOBS.into_iter().zip(firsts) {
         let status = Status::read(&store, job).unwrap();
         let counts = check(&service.journal(), job, first, &status);
         let down = usize::try_from(down.as_millis() / u128::from(PERIOD)).unwrap();
-        println!("{}, {job}: {counts}; down for {down}", kind.package());
+        println!("{kind:?}, {job}: {counts}; down for {down}");
         // The TTL after each kill and the runs that are slow on purpose cost about a third.
         let up = (status.next - first).saturating_sub(down);
         assert!(status.missed <= down + up * 2 / 3, "{job} recovers too slowly: {counts}");

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use lock_core::{Backoff, Capabilities, Capability, LockClient, LockProvider, RetryStrategy};
+use lock_core::{Backoff, Capabilities, LockClient, LockProvider, RetryStrategy};
 use lock_memory::{Faults, MemoryProvider};
 
 #[test]
