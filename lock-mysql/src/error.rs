@@ -239,7 +239,7 @@ fn classify_tls(error: &mysql_async::Error) -> Option<Error> {
 
     let message = match error {
         mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer) => {
-            "the server does not support TLS; enable it there, or remove `sslmode`"
+            "the server does not support TLS; enable it there, or remove `sslmode`, `ca` and `cert`"
         }
         #[cfg(feature = "tls-no-provider")]
         mysql_async::Error::Driver(DriverError::NoKeyFound) => {

@@ -74,7 +74,7 @@ const EXPLANATIONS: [(&str, &str); 19] = [
     ),
     (
         "server does not support TLS",
-        "the server does not support TLS; turn it on there, or connect without it",
+        "the server does not support TLS; turn it on there, or remove options such as `sslmode` and `ca`",
     ),
 ];
 
