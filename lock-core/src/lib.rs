@@ -5,6 +5,9 @@
 pub mod __client;
 #[doc(hidden)]
 pub mod __private;
+#[cfg(feature = "__tls")]
+#[doc(hidden)]
+pub mod __tls;
 #[doc(hidden)]
 pub mod __transport;
 mod acquiring;

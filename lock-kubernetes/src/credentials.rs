@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kube::{Client, Config};
 use lock_core::__private::locked;
-use lock_core::__transport::tls;
+use lock_core::__tls as tls;
 use lock_core::Result;
 
 use crate::config::KubernetesConfig;

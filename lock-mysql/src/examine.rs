@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use async_trait::async_trait;
-use lock_core::__private::encryption_finding;
 use lock_core::Result;
 use lock_core::backend::{Examine, Finding};
 
@@ -46,7 +45,7 @@ impl Examine for Table {
         }
 
         let mut findings = facts.findings();
-        findings.extend(self.connections.is_encrypted().map(encryption_finding));
+        findings.extend(self.connections.is_encrypted().map(Finding::encryption));
         if self.connections.pool_prefers_socket() {
             findings.push(Finding::problem(
                 "the pool has `prefer_socket` on and uses a local socket",

@@ -59,7 +59,7 @@ impl Tls {
     /// Returns `server` with TLS enabled, given the current contents of the files.
     #[cfg(feature = "tls-no-provider")]
     pub(crate) fn apply(&self, server: &Opts, contents: &Certificates) -> Result<Opts> {
-        use lock_core::__transport::{pem, tls};
+        use lock_core::__tls::{self as tls, pem};
         use mysql_async::{ClientIdentity, OptsBuilder, SslOpts};
 
         // Verifying a certificate protects nothing if an impostor could decline TLS.
@@ -86,6 +86,6 @@ impl Tls {
 #[allow(clippy::unnecessary_wraps, reason = "it can fail only with `tls-no-provider`")]
 pub(crate) fn ensure_crypto_provider() -> Result<()> {
     #[cfg(feature = "tls-no-provider")]
-    lock_core::__transport::tls::install_provider().ok_or_else(connection::no_crypto_provider)?;
+    lock_core::__tls::install_provider().ok_or_else(connection::no_crypto_provider)?;
     Ok(())
 }

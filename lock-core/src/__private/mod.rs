@@ -15,8 +15,5 @@ pub use background::{background, is_in_background, spawn_may_block};
 pub(crate) use deadline::within;
 pub use deadline::{batch_time_left, has_time_for};
 pub use percent_encoding::percent_decode_str;
-pub use reports::{encryption_finding, unless_unreadable, warn, without_settings};
+pub use reports::{unless_unreadable, warn, without_settings};
 pub use task::{spawn, spawn_on};
-
-/// Every capability.
-pub const CAPABILITIES: &[crate::Capability] = crate::Capability::EVERY;

@@ -1,6 +1,5 @@
 //! Helpers for the messages and warnings of stores.
 
-use crate::backend::Finding;
 use crate::error::{Error, ErrorKind, Result};
 
 /// Returns a value from a URL for use in a message, without any settings that follow it by mistake.
@@ -17,14 +16,6 @@ pub fn without_settings(value: &str) -> String {
 /// Logs a warning for a store whose crate does not depend on `tracing`.
 pub fn warn(provider: &str, message: &str) {
     tracing::warn!(provider, "{message}");
-}
-
-/// Reports whether a store that negotiates TLS has ended up using it.
-pub fn encryption_finding(is_encrypted: bool) -> Finding {
-    Finding::fine(match is_encrypted {
-        true => "the connection is encrypted",
-        false => "the connection is not encrypted",
-    })
 }
 
 /// Lets a listing go on after one record that cannot be read (guarantee I2).

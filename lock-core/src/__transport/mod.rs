@@ -4,13 +4,9 @@
 mod allowance;
 mod lasting;
 mod link;
-#[cfg(feature = "__tls")]
-pub mod pem;
 mod renewing;
 mod sessions;
 mod silence;
-#[cfg(feature = "__tls")]
-pub mod tls;
 
 pub(crate) use allowance::LoginStatus;
 pub use allowance::{Allowance, delayed_by, report_login, time_left};

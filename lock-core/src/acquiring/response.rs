@@ -34,7 +34,7 @@ impl Acquisition {
         if response.is_ok() {
             self.bound.engine.latency.record(responded.since(sent));
         } else if self.settings.wait != Wait::No
-            && response.as_ref().is_err_and(crate::Error::is_request_timeout)
+            && response.as_ref().is_err_and(Error::is_request_timeout)
             && self.bound.lock.has_met_rival()
         {
             // For a wait, a race with another owner counts as contention. A single attempt fails as

@@ -56,7 +56,9 @@ pub enum Capability {
 }
 
 impl Capability {
-    pub(crate) const EVERY: &[Self] = &[
+    /// Every capability, for the test kit. This is not public API.
+    #[doc(hidden)]
+    pub const EVERY: &[Self] = &[
         Self::Fencing,
         Self::FencingFloor,
         Self::HandOver,

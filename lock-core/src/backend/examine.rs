@@ -68,6 +68,15 @@ impl Finding {
         Self { status: FindingStatus::Problem, advice: Some(advice.into()), ..Self::fine(what) }
     }
 
+    /// Reports whether a store that negotiates TLS has ended up using it.
+    #[doc(hidden)]
+    pub fn encryption(is_encrypted: bool) -> Self {
+        Self::fine(match is_encrypted {
+            true => "the connection is encrypted",
+            false => "the connection is not encrypted",
+        })
+    }
+
     #[doc(hidden)]
     #[must_use]
     pub fn with_topic(self, topic: Option<Topic>) -> Self {

@@ -86,12 +86,7 @@ conformance!(dynamodb, || async {
     Subject::new(connect(&table.name, proxy.port).await.unwrap())
         .another(connect(&table.name, proxy.port).await.unwrap())
         .neighbour(connect(&new_table(), SERVER.port).await.unwrap())
-        .expects(
-            lock_core::__private::CAPABILITIES
-                .iter()
-                .copied()
-                .filter(|one| *one != Capability::HandOver),
-        )
+        .expects(Capability::EVERY.iter().copied().filter(|one| *one != Capability::HandOver))
         .cut_with(move || {
             cutting.cut();
             ready(())

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use lock_core::__transport::tls;
+use lock_core::__tls as tls;
 use lock_core::connection::{Certificates, no_crypto_provider};
 use lock_core::{Error, Result};
 use rustls::ClientConfig;

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kube::Config;
 use kube::config::{Cluster, Context, ExecAuthCluster, Kubeconfig, KubeconfigError};
-use lock_core::__transport::pem::Sections;
+use lock_core::__tls::pem::Sections;
 use lock_core::{Error, Result};
 
 use self::files::{is_missing, read_all, read_default, read_file, read_pem};

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
 use kube::config::{AuthInfo, ExecConfig};
 use lock_core::__private::{read_text, tidy};
-use lock_core::__transport::pem::Sections;
+use lock_core::__tls::pem::Sections;
 use lock_core::{Error, ErrorKind, Result};
 use secrecy::{ExposeSecret as _, SecretString};
 

@@ -55,7 +55,7 @@ conformance!(kubernetes, || async {
     Subject::new(connect(&namespace, proxy.port).await.unwrap())
         .another(connect(&namespace, proxy.port).await.unwrap())
         .neighbour(connect(&next, next.server.port).await.unwrap())
-        .expects(lock_core::__private::CAPABILITIES.iter().copied().filter(|one| *one != Capability::HandOver))
+        .expects(Capability::EVERY.iter().copied().filter(|one| *one != Capability::HandOver))
         .cut_with(move || { cutting.cut(); async {} })
         .mute_with(move |on| { muting.mute(on); async {} })
         .refuse_with(move |on| { refusing.refuse(on); async {} })

@@ -69,12 +69,7 @@ async fn subject(service: Service) -> Subject {
     Subject::new(connect(&place, proxy.port).await.unwrap())
         .another(connect(&place, proxy.port).await.unwrap())
         .neighbour(connect(&Place::new(service), service.port()).await.unwrap())
-        .expects(
-            lock_core::__private::CAPABILITIES
-                .iter()
-                .copied()
-                .filter(|one| *one != Capability::HandOver),
-        )
+        .expects(Capability::EVERY.iter().copied().filter(|one| *one != Capability::HandOver))
         .cut_with(move || {
             cutting.cut();
             ready(())

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lock_core::__transport::{pem, tls as setup};
+use lock_core::__tls::{self as setup, pem};
 use lock_core::Result;
 use lock_core::connection::{Certificates, TlsMode, no_crypto_provider};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

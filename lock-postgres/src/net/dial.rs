@@ -213,10 +213,10 @@ impl Dialer {
         let mut opening = pin!(async {
             let mut failure = None;
             for mut address in addresses::split(&server, self.timeout()).await {
-                let opened = match tls.clone() {
-                    None => self.dial(&address, NoTls, || false).await,
-                    Some(inner) if mode == TlsMode::Prefer => {
-                        self.negotiate(address, Observed { inner, has_begun: &has_begun }).await
+                let opened = match &tls {
+                    None => self.dial(&address, &NoTls, || false).await,
+                    Some(tls) if mode == TlsMode::Prefer => {
+                        self.negotiate(address, tls, &has_begun).await
                     }
                     Some(tls) => self.dial(address.ssl_mode(SslMode::Require), tls, || true).await,
                 };
@@ -240,13 +240,18 @@ impl Dialer {
         opened.map_err(|_| timed_out())?
     }
 
-    /// Connects to one address over TLS if that works, and otherwise in plain text.
-    async fn negotiate<T>(&self, mut server: Config, tls: Observed<'_, T>) -> Result<Opened, Error>
+    /// Connects to one address over TLS if that works, and otherwise in plain text. Sets `flag` if
+    /// the server agrees to TLS.
+    async fn negotiate<T>(
+        &self,
+        mut server: Config,
+        tls: &T,
+        flag: &AtomicBool,
+    ) -> Result<Opened, Error>
     where
-        T: MakeTlsConnect<Socket>,
+        T: MakeTlsConnect<Socket> + Clone,
         T::Stream: Send + 'static,
     {
-        let flag = tls.has_begun;
         flag.store(false, Ordering::Relaxed);
         let has_begun = || flag.load(Ordering::Relaxed);
 
@@ -255,27 +260,28 @@ impl Dialer {
             |error: &_| may_be_due_to_tls(error) || has_certificate && is_cut_off(error);
 
         server.ssl_negotiation(SslNegotiation::Postgres);
-        let error = match self.dial(&server, tls, has_begun).await {
+        let observed = Observed { inner: tls.clone(), has_begun: flag };
+        let error = match self.dial(&server, &observed, has_begun).await {
             Err(error) if has_begun() && falls_back(&error) => error,
             opened => return opened,
         };
 
         tracing::debug!(%error, "trying again without TLS");
-        let plain = self.dial(&server, NoTls, || false).await;
+        let plain = self.dial(&server, &NoTls, || false).await;
         plain.map_err(|plain| if is_excluded(&plain) { error } else { plain })
     }
 
     async fn dial<T>(
         &self,
         server: &Config,
-        tls: T,
+        tls: &T,
         is_encrypted: impl FnOnce() -> bool,
     ) -> Result<Opened, Error>
     where
-        T: MakeTlsConnect<Socket>,
+        T: MakeTlsConnect<Socket> + Clone,
         T::Stream: Send + 'static,
     {
-        let (client, mut connection) = server.connect(tls).await?;
+        let (client, mut connection) = server.connect(tls.clone()).await?;
         self.is_encrypted.store(is_encrypted(), Ordering::Relaxed);
         Ok((client, Messages(Box::new(move |context| connection.poll_message(context)))))
     }

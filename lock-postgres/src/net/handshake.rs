@@ -6,6 +6,7 @@ use tokio_postgres::Socket;
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 
 /// A TLS connector that sets `has_begun` when it starts a handshake.
+#[derive(Clone)]
 pub(super) struct Observed<'a, T> {
     pub(super) inner: T,
     pub(super) has_begun: &'a AtomicBool,

@@ -2,7 +2,6 @@
 
 use async_trait::async_trait;
 use lock_core::__private::Topic;
-use lock_core::__private::encryption_finding;
 use lock_core::Result;
 use lock_core::backend::{Examine, Finding};
 
@@ -45,7 +44,7 @@ impl Examine for PostgresProvider {
             }
         }
 
-        all.extend(self.store.driver.is_encrypted().map(encryption_finding));
+        all.extend(self.store.driver.is_encrypted().map(Finding::encryption));
 
         let schema = &self.store.schema;
         let version = installed(&*self.store.driver, schema).await?.unwrap_or_default();

@@ -1,16 +1,14 @@
 //! The crypto provider and the certificates of TLS connections.
 
 #[cfg(feature = "tls-no-provider")]
-use lock_core::{__transport::pem, connection::Certificates};
+use lock_core::{__tls::pem, connection::Certificates};
 use lock_core::{Result, connection};
 
 /// Makes sure that the process has a crypto provider. The driver cannot be given one, and panics
 /// if it finds none.
 #[cfg(feature = "tls-no-provider")]
 pub(crate) fn require_provider() -> Result<()> {
-    lock_core::__transport::tls::install_provider()
-        .map(drop)
-        .ok_or_else(connection::no_crypto_provider)
+    lock_core::__tls::install_provider().map(drop).ok_or_else(connection::no_crypto_provider)
 }
 
 #[cfg(not(feature = "tls-no-provider"))]

@@ -37,7 +37,7 @@ fn the_reference_store_passes_every_case() {
         let other = MemoryProvider::new();
         let expiring = store.clone();
         Subject::new(store.clone())
-            .expects(lock_core::__private::CAPABILITIES.iter().copied())
+            .expects(Capability::EVERY.iter().copied())
             .another(store)
             .neighbour(other)
             .expire_with(move |key| {

@@ -29,8 +29,7 @@ fn capabilities_must_be_declared_exactly() {
     assert!(check("mine", Pace::Paused, case, || async { subject(None) }).is_ok());
 
     for omitted in [Capability::List, Capability::Revoke, Capability::Values] {
-        let declared =
-            lock_core::__private::CAPABILITIES.iter().copied().filter(move |one| *one != omitted);
+        let declared = Capability::EVERY.iter().copied().filter(move |one| *one != omitted);
         let subject = move || {
             let declared = declared.clone();
             async {

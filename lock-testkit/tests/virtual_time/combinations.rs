@@ -48,10 +48,7 @@ fn combination(seed: u64, round_trips_ms: &[u64]) -> Vec<Quirk> {
     if rng.bool() {
         quirks.push(rng.choice(QUIRKS).unwrap());
     }
-    let optional = lock_core::__private::CAPABILITIES
-        .iter()
-        .map(|one| Quirk::Lacks(*one))
-        .chain([Quirk::NoBatches]);
+    let optional = Capability::EVERY.iter().map(|one| Quirk::Lacks(*one)).chain([Quirk::NoBatches]);
     quirks.extend(optional.filter(|_| rng.u8(..3) == 0));
     let mut hooks = HOOKS.to_vec();
     if rng.bool() {

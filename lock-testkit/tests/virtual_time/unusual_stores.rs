@@ -40,7 +40,7 @@ passes! {
 
 #[test]
 fn no_optional_trait() {
-    let lacks = lock_core::__private::CAPABILITIES.iter().map(|one| Quirk::Lacks(*one));
+    let lacks = Capability::EVERY.iter().map(|one| Quirk::Lacks(*one));
     let quirks: Vec<_> = lacks.chain([Quirk::NoBatches]).collect();
     assert_passes("no optional trait", move || unusual::subject(&quirks));
 }

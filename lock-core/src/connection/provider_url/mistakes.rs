@@ -340,7 +340,7 @@ mod tests {
             ("k8s://billing\nnote", "the namespace"),
         ] {
             let error = rejection(text);
-            assert!(error.contains(what) && error.contains("stop all clients"), "{error}");
+            assert!(error.contains(what) && error.contains("wrap the URL only"), "{error}");
         }
 
         for text in [

@@ -408,7 +408,7 @@ fn assert_unsupported(error: &Error, missing: &str) {
 /// Required capabilities are checked at startup, and the error names the provider and the
 /// capability.
 pub(crate) async fn w3_bl38_a_missing_capability_is_named_at_start_up(subject: &Subject) {
-    for capability in lock_core::__private::CAPABILITIES.iter().copied() {
+    for capability in Capability::EVERY.iter().copied() {
         let built = subject.client_builder().require([capability]).build();
         if subject.has(capability) {
             built.unwrap();

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use lock_core::{Backoff, Capabilities, LockClient, LockProvider, RetryStrategy};
+use lock_core::{Backoff, Capabilities, Capability, LockClient, LockProvider, RetryStrategy};
 use lock_memory::{Faults, MemoryProvider};
 
 #[test]
@@ -12,7 +12,7 @@ fn pointers_and_decorators_preserve_capabilities() {
     let all = Capabilities::of(&store);
     assert_eq!(
         all,
-        lock_core::__private::CAPABILITIES.iter().copied().collect(),
+        Capability::EVERY.iter().copied().collect(),
         "the fake should have every capability"
     );
     assert_eq!(Capabilities::of(&Arc::new(store.clone())), all);

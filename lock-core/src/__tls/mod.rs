@@ -1,4 +1,7 @@
-//! The setup of rustls: its crypto provider, root certificates and client certificate.
+//! The setup of rustls: its crypto provider, root certificates and client certificate. It is not
+//! public API, and can change in any release.
+
+pub mod pem;
 
 use std::sync::Arc;
 
@@ -7,7 +10,6 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
 
-use super::pem;
 use crate::connection::Certificates;
 use crate::error::{Error, Result};
 
