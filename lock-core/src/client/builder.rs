@@ -129,6 +129,7 @@ impl LockClient {
             }),
             renewal_queues: Arc::default(),
             defaults: builder.defaults,
+            host: None,
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::acquire::{Acquire, Defaults};
 use super::guard::LockGuard;
+use super::host::Host;
 use crate::backend::{Capabilities, Capability, Limit, Mode, Occupancy, ProviderInfo};
 use crate::clock::Clock;
 use crate::engine::Engine;
@@ -76,6 +77,8 @@ pub struct LockClient {
     pub(super) engine: Arc<Engine>,
     pub(super) renewal_queues: Arc<RenewalQueues>,
     pub(super) defaults: Defaults,
+    /// Set only by the test kit's search.
+    pub(super) host: Option<Arc<dyn Host>>,
 }
 
 impl LockClient {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use lock_core::__client::run_on_host;
 use lock_core::observe::RunOutcome;
 use lock_core::{Capability, Error, ErrorKind, Lease, LockKey, Result};
 use serde::Serialize;
@@ -226,6 +227,7 @@ impl<const IS_READY: bool> OnceRequest<IS_READY> {
 
         let lock_key = LockKey::new(once.lock_key(&self.key))?;
         let fingerprint = self.payload?.finalize().into();
+        let locks = once.locks.clone();
         let call = Call { once, key: self.key, lock_key, fingerprint, wait, codec };
 
         // Dropping this future drops `_alive`, which tells the task that nobody is waiting.
@@ -245,10 +247,11 @@ impl<const IS_READY: bool> OnceRequest<IS_READY> {
             Ok(reply)
         };
 
-        match tokio::spawn(task.in_current_span()).await.map_err(|error| error.try_into_panic()) {
-            Ok(result) => result,
+        let task = tokio::spawn(run_on_host(&locks, task.in_current_span()));
+        match task.await.map_err(|error| error.try_into_panic()) {
+            Ok(Some(result)) => result,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
-            Err(Err(_)) => Err(shutting_down().into()),
+            Ok(None) | Err(Err(_)) => Err(shutting_down().into()),
         }
     }
 }

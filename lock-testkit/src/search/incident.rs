@@ -1,14 +1,22 @@
-//! The things that can go wrong in a run, and how each is injected.
+//! The things that can go wrong in a run.
 
-use std::time::Duration;
-
-use lock_memory::{Fault, Faults, MemoryProvider, Verb};
-use tokio::time::sleep;
+use lock_memory::Verb;
 
 /// Something that goes wrong, and when.
 ///
-/// Its `Debug` output is valid Rust once `Trouble::*` and `Verb::*` are imported, so you can paste
-/// a failure into a regression test.
+/// Its `Debug` output is valid Rust, so you can paste a failure into a regression test.
+///
+/// # Examples
+///
+/// ```
+/// use leasehold::testkit::search::{Incident, Trouble::*, Verb::*, simulate_each};
+///
+/// let failure = [Incident { at_ms: 0, trouble: LostResponse { replica: 1, verb: Release } }];
+/// let results = simulate_each(&failure, async |_replica, locks| {
+///     locks.lock("report").run(async |_lease| tokio::task::yield_now().await).await
+/// });
+/// assert!(results.iter().all(Result::is_ok));
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Incident {
     /// The time since the start of the run, in milliseconds.
@@ -18,10 +26,16 @@ pub struct Incident {
 }
 
 /// What goes wrong in an [`Incident`]. Replicas are numbered from zero.
+///
+/// A `key` is the key of a lock, or the name of a job, an election or a `Once`. A name stands for
+/// the locks that the recipe takes, but not for the markers with which it remembers finished work.
+///
+/// Crashes and pauses need [`simulate_each`](super::simulate_each). Under
+/// [`simulate`](super::simulate), they only cut the replica off from the store.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Trouble {
-    /// A lease ends without its holder noticing, as it does when a process is paused.
+    /// A lease ends without its holder noticing, as it does when the store loses it.
     Expiry {
         /// The key whose lease ends.
         key: &'static str,
@@ -58,41 +72,58 @@ pub enum Trouble {
         /// The delay, in milliseconds.
         ms: u64,
     },
+    /// A replica's future is dropped, and nothing more from its client reaches the store, so its
+    /// locks stay held until they expire. The replica then starts again with a new client, unless
+    /// it had already returned.
+    Crash {
+        /// The replica that crashes.
+        replica: usize,
+        /// The time until it starts again, in milliseconds.
+        ms: u64,
+    },
+    /// A replica's future is not polled, and none of its leases is renewed.
+    Pause {
+        /// The replica that is paused.
+        replica: usize,
+        /// The length of the pause, in milliseconds.
+        ms: u64,
+    },
+    /// The next replica to acquire a key has a [`Crash`](Self::Crash) while it holds the lock.
+    ///
+    /// If its work ends within `after_ms`, it crashes just before the request that would record the
+    /// work or release the lock. A holder whose work takes no time is passed over.
+    HolderCrash {
+        /// The key whose holder crashes.
+        key: &'static str,
+        /// The time from the acquisition to the crash, in milliseconds.
+        after_ms: u64,
+        /// The time until the replica starts again, in milliseconds.
+        ms: u64,
+    },
+    /// Like [`HolderCrash`](Self::HolderCrash), with a [`Pause`](Self::Pause) instead.
+    HolderPause {
+        /// The key whose holder is paused.
+        key: &'static str,
+        /// The time from the acquisition to the pause, in milliseconds.
+        after_ms: u64,
+        /// The length of the pause, in milliseconds.
+        ms: u64,
+    },
 }
 
 impl Incident {
-    /// Returns the replica that this concerns, unless it concerns the store.
+    /// Returns the replica that this concerns, unless it concerns a key.
     pub(super) fn replica(&self) -> Option<usize> {
         match self.trouble {
-            Trouble::Expiry { .. } => None,
+            Trouble::Expiry { .. } | Trouble::HolderCrash { .. } | Trouble::HolderPause { .. } => {
+                None
+            }
             Trouble::Outage { replica, .. }
             | Trouble::LostResponse { replica, .. }
             | Trouble::LateResponse { replica, .. }
-            | Trouble::LateRequest { replica, .. } => Some(replica),
-        }
-    }
-
-    /// Waits for the incident's time, and makes it happen. Each replica has one of the `links`.
-    pub(super) async fn inject(self, store: MemoryProvider, links: Vec<Faults>) {
-        let millis = Duration::from_millis;
-        sleep(millis(self.at_ms)).await;
-
-        match self.trouble {
-            Trouble::Expiry { key } => store.expire_now(key),
-            Trouble::Outage { replica, ms } => {
-                links[replica].set_down(true);
-                sleep(millis(ms)).await;
-                links[replica].set_down(false);
-            }
-            Trouble::LostResponse { replica, verb } => {
-                links[replica].next(verb, 1, Fault::LoseAnswer);
-            }
-            Trouble::LateResponse { replica, verb, ms } => {
-                links[replica].next(verb, 1, Fault::DelayAnswer(millis(ms)));
-            }
-            Trouble::LateRequest { replica, verb, ms } => {
-                links[replica].next(verb, 1, Fault::Late(millis(ms)));
-            }
+            | Trouble::LateRequest { replica, .. }
+            | Trouble::Crash { replica, .. }
+            | Trouble::Pause { replica, .. } => Some(replica),
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Searches a service for locking bugs with [proptest](https://docs.rs/proptest).
 //!
-//! [`incidents`] generates lists of outages, expired leases, lost and late responses, and late
-//! requests. [`simulate`] runs three replicas of your service in simulated time, and injects one
-//! such list. Your test then checks what the service did. If that fails, proptest shrinks the list
-//! and prints it, and passing it to `simulate` replays the failure.
+//! [`incidents`] generates lists of crashes, pauses, outages, expired leases, and lost or late
+//! messages. [`simulate_each`] runs three replicas of your service in simulated time, and injects
+//! one such list. Your test then checks what the service did. If that fails, proptest shrinks the
+//! list and prints it, and passing it to `simulate_each` replays the failure.
 //!
-//! Use a [`Search`] to change the number of replicas or the timing.
+//! Use a [`Search`] to change the number of replicas, their clients' options or the timing.
 //!
 //! # Examples
 //!
@@ -13,7 +13,7 @@
 //! use std::cell::Cell;
 //!
 //! use leasehold::LockClient;
-//! use leasehold::testkit::search::{incidents, simulate};
+//! use leasehold::testkit::search::{incidents, simulate_each};
 //! use proptest::prelude::*;
 //!
 //! async fn report(locks: LockClient, sent: &Cell<u32>) {
@@ -28,39 +28,34 @@
 //!     # */
 //!     fn every_replica_gets_its_turn(incidents in incidents(&["report"])) {
 //!         let sent = Cell::new(0);
-//!         simulate(&incidents, async |[a, b, c]| {
-//!             tokio::join!(report(a, &sent), report(b, &sent), report(c, &sent))
-//!         });
+//!         simulate_each(&incidents, async |_replica, locks| report(locks, &sent).await);
 //!         prop_assert!(sent.get() >= 3);
 //!     }
 //! }
 //! # every_replica_gets_its_turn();
 //! ```
 
+mod cluster;
+mod generate;
 mod incident;
+mod key_check;
+mod keys;
+mod link;
+mod replica;
+mod trap;
 
-use std::iter::zip;
-use std::time::{Duration, SystemTime};
+use std::convert::identity;
+use std::time::Duration;
 
-use lock_core::LockClient;
-use lock_core::clock::TokioClock;
-use lock_memory::{Faults, MemoryProvider, Verb};
-use proptest::prelude::*;
-use proptest::sample::select;
+use lock_core::{ClientBuilder, LockClient};
+pub use lock_memory::Verb;
+use proptest::strategy::Strategy;
 use tokio::runtime::{Builder, Handle};
 use tokio::time::timeout;
 
+use cluster::Cluster;
 pub use incident::{Incident, Trouble};
-
-const MAX_INCIDENTS: usize = 8;
-
-/// The requests that change the store.
-const VERBS: &[Verb] =
-    &[Verb::TryAcquire, Verb::Renew, Verb::Release, Verb::HandOver, Verb::WriteValue];
-
-/// Five seconds before Monday, 1 January 2024, in UTC. Most schedules then have an occurrence while
-/// incidents are happening. Users' saved failures depend on this date.
-const START: Duration = Duration::from_secs(1_704_067_200 - 5);
+use key_check::KeyCheck;
 
 /// Generates lists of incidents for a service that locks these keys.
 ///
@@ -74,21 +69,36 @@ pub fn incidents(keys: &'static [&'static str]) -> impl Strategy<Value = Vec<Inc
     <Search>::new().incidents(keys)
 }
 
-/// Calls `service` with a client for each of three replicas, and injects the incidents while it
-/// runs.
+/// Runs `service` once for each of three replicas, and injects the incidents meanwhile.
+///
+/// This is [`Search::simulate_each`] with the default settings.
+///
+/// # Panics
+///
+/// Panics if it is called inside a tokio runtime, if an incident names a replica above 2, or if a
+/// replica has not returned after an hour of simulated time.
+#[track_caller]
+pub fn simulate_each<T>(
+    incidents: &[Incident],
+    service: impl AsyncFn(usize, LockClient) -> T,
+) -> [T; 3] {
+    <Search>::new().simulate_each(incidents, service)
+}
+
+/// Like [`simulate_each`], for a test that directs the three replicas itself. Crashes and pauses
+/// only cut a replica off from the store.
 ///
 /// This is [`Search::simulate`] with the default settings.
 ///
 /// # Panics
 ///
-/// Panics if it is called inside a tokio runtime, if an incident names a replica above 2, or if the
-/// service has not returned after an hour of simulated time.
+/// As for [`simulate_each`].
 #[track_caller]
 pub fn simulate<T>(incidents: &[Incident], service: impl AsyncFnOnce([LockClient; 3]) -> T) -> T {
     <Search>::new().simulate(incidents, service)
 }
 
-/// The settings of a search: the number of replicas, and the timing of incidents.
+/// The settings of a search: the number of replicas, their clients, and the timing of incidents.
 ///
 /// Keep it in a constant, so that generating and simulating use the same settings. The constant's
 /// type is plain `Search` for three replicas.
@@ -101,18 +111,19 @@ pub fn simulate<T>(incidents: &[Incident], service: impl AsyncFnOnce([LockClient
 /// use leasehold::testkit::search::Search;
 /// use proptest::prelude::*;
 ///
-/// const SEARCH: Search<2> = Search::new().longest_delay(Duration::from_secs(45));
+/// const SEARCH: Search<2> = Search::new()
+///     .client(|client| client.ttl(Duration::from_secs(5)))
+///     .longest_delay(Duration::from_secs(10));
 ///
 /// proptest! {
 ///     # /*
 ///     #[test]
 ///     # */
 ///     fn tokens_differ(incidents in SEARCH.incidents(&["k"])) {
-///         let tokens = SEARCH.simulate(&incidents, async |[a, b]| {
-///             let token = async |lease: leasehold::Lease| lease.fencing_token();
-///             tokio::join!(a.lock("k").run(token), b.lock("k").run(token))
+///         let tokens = SEARCH.simulate_each(&incidents, async |_replica, locks| {
+///             locks.lock("k").run(async |lease| lease.fencing_token()).await
 ///         });
-///         if let (Ok(first), Ok(second)) = tokens {
+///         if let [Ok(first), Ok(second)] = tokens {
 ///             prop_assert_ne!(first, second);
 ///         }
 ///     }
@@ -122,20 +133,28 @@ pub fn simulate<T>(incidents: &[Incident], service: impl AsyncFnOnce([LockClient
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct Search<const REPLICAS: usize = 3> {
+    client: fn(ClientBuilder) -> ClientBuilder,
     period: Duration,
     longest_delay: Duration,
     limit: Duration,
 }
 
 impl<const REPLICAS: usize> Search<REPLICAS> {
-    /// Creates a search with the default timing.
+    /// Creates a search with the default settings.
     pub const fn new() -> Self {
         const { assert!(REPLICAS > 0, "a search needs at least one replica") };
         Self {
+            client: identity,
             period: Duration::from_secs(20),
-            longest_delay: Duration::from_secs(10),
+            longest_delay: LockClient::DEFAULT_TTL.saturating_mul(2),
             limit: Duration::from_secs(3_600),
         }
+    }
+
+    /// Sets the options of every replica's client, such as its TTL.
+    pub const fn client(mut self, options: fn(ClientBuilder) -> ClientBuilder) -> Self {
+        self.client = options;
+        self
     }
 
     /// Sets the period in which incidents start. The default is the first 20 seconds of a run.
@@ -146,9 +165,10 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
         self
     }
 
-    /// Sets the longest outage or delay. The default is 10 seconds.
+    /// Sets the longest outage, delay, pause or time until a restart. The default is a minute.
     ///
-    /// It should exceed the service's TTL, so that an outage can cost a replica its lock.
+    /// It should be about twice the service's TTL, so that an incident can cost a replica its lock.
+    /// Short incidents are common whatever the setting.
     pub const fn longest_delay(mut self, delay: Duration) -> Self {
         self.longest_delay = delay;
         self
@@ -163,7 +183,11 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
     /// Generates lists of up to eight incidents for a service that locks these keys.
     ///
     /// Lost responses and delays hit acquisitions, renewals, releases, hand-overs and writes of
-    /// fenced values. A job's key is its name.
+    /// fenced values. For a job, an election or a `Once`, give its name as the key.
+    ///
+    /// If no run of a search has locked one of the keys, proptest aborts before the last case, with
+    /// a message that lists the keys that were locked. This catches a mistyped key, provided that
+    /// the cases are simulated on the test's own thread and one of them had no incidents.
     ///
     /// # Panics
     ///
@@ -179,45 +203,65 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
              leases can expire"
         );
 
-        let up_to = |time: Duration| 0..=u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let parts = (select(keys), 0..REPLICAS, select(VERBS), up_to(self.longest_delay));
-        let trouble = (0..5, parts).prop_map(|(kind, (key, replica, verb, ms))| match kind {
-            0 => Trouble::Expiry { key },
-            1 => Trouble::Outage { replica, ms },
-            2 => Trouble::LostResponse { replica, verb },
-            3 => Trouble::LateResponse { replica, verb, ms },
-            _ => Trouble::LateRequest { replica, verb, ms },
-        });
-
-        let incident =
-            (up_to(self.period), trouble).prop_map(|(at_ms, trouble)| Incident { at_ms, trouble });
-        let incidents = prop::collection::vec(incident, 0..=MAX_INCIDENTS);
-
-        // proptest removes incidents first, and then simplifies the rest, which can make more of
-        // them needless. These flags start out true, and give it a second chance to remove those.
-        let flags = [prop::bool::weighted(1.0); MAX_INCIDENTS];
-        (incidents, flags).prop_map(|(incidents, flags)| {
-            zip(incidents, flags).filter_map(|(incident, keep)| keep.then_some(incident)).collect()
-        })
+        let lists = generate::lists(keys, REPLICAS, self.period, self.longest_delay);
+        KeyCheck::new(lists, keys)
     }
 
-    /// Calls `service` with a client for each replica, and injects the incidents while it runs.
+    /// Runs `service` once for each replica, and injects the incidents meanwhile. Returns the
+    /// replicas' outputs, in order.
+    ///
+    /// The closure gets the replica's number and its client. After a crash, it is called again with
+    /// a new client, so keep whatever survives a crash, such as a fake database, outside it.
+    ///
+    /// **Crashes and pauses do not stop tasks that the service has spawned itself**, with
+    /// `tokio::spawn` or `Lease::spawn`. Those are only cut off from the store. The work of
+    /// `Responses` does stop with its replica.
     ///
     /// Each call has its own runtime with paused time, and a new memory store that the replicas
-    /// share. The same incidents give the same run, within the limits of guarantee D1.
+    /// share and that claims [`CrossProcess`](lock_core::Capability::CrossProcess). The same
+    /// incidents give the same run, within the limits of guarantee D1.
     ///
     /// The clock starts five seconds before midnight UTC on 31 December 2023, a Sunday. A job that
-    /// is served every minute, hour or day therefore has an occurrence five seconds into the run.
+    /// is served every minute, every hour or daily at midnight UTC therefore has an occurrence five
+    /// seconds into the run. Give any other job such a schedule for the search.
     ///
     /// # Panics
     ///
     /// Panics if it is called inside a tokio runtime, if an incident names a replica that does not
-    /// exist, or if the service has not returned within the [limit](Self::limit).
+    /// exist, if the [client's options](Self::client) are invalid, or if a replica has not returned
+    /// within the [limit](Self::limit).
+    #[track_caller]
+    pub fn simulate_each<T>(
+        self,
+        incidents: &[Incident],
+        service: impl AsyncFn(usize, LockClient) -> T,
+    ) -> [T; REPLICAS] {
+        self.run(incidents, async |cluster| cluster.serve_each(service).await)
+    }
+
+    /// Like [`simulate_each`](Self::simulate_each), for a test that directs the replicas itself. It
+    /// calls `service` once, with all the clients.
+    ///
+    /// **Crashes and pauses only cut a replica off from the store**, because this cannot tell which
+    /// part of the future belongs to that replica. Its code keeps running, and keeps its client.
+    ///
+    /// # Panics
+    ///
+    /// As for [`simulate_each`](Self::simulate_each).
     #[track_caller]
     pub fn simulate<T>(
         self,
         incidents: &[Incident],
         service: impl AsyncFnOnce([LockClient; REPLICAS]) -> T,
+    ) -> T {
+        self.run(incidents, async |cluster| service(cluster.clients()).await)
+    }
+
+    #[track_caller]
+    fn run<T>(
+        self,
+        incidents: &[Incident],
+        service: impl AsyncFnOnce(&Cluster<REPLICAS>) -> T,
     ) -> T {
         assert!(
             Handle::try_current().is_err(),
@@ -236,15 +280,10 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
 
         let runtime = Builder::new_current_thread().enable_all().start_paused(true).build();
         let finished = runtime.expect("a runtime should start").block_on(async {
-            let clock = TokioClock::starting_at(SystemTime::UNIX_EPOCH + START);
-            let store = MemoryProvider::builder().clock(clock).build();
-            let links: [Faults; REPLICAS] = std::array::from_fn(|_| Faults::new());
-            for incident in incidents {
-                tokio::spawn(incident.inject(store.clone(), links.to_vec()));
-            }
-
-            let clients = links.map(|link| LockClient::new(link.around(store.clone())));
-            timeout(self.limit, service(clients)).await
+            let cluster = Cluster::start(incidents, self.client);
+            let finished = timeout(self.limit, service(&cluster)).await;
+            key_check::report_run(incidents, cluster.keys());
+            finished
         });
 
         let Ok(output) = finished else {

@@ -1,0 +1,191 @@
+//! A process's access to the store, which ends when the process stops and shows the traps its
+//! requests.
+
+use std::sync::Arc;
+
+use lock_core::backend::{
+    Attempt, Claim, Effect, FencingFloor, HandOver, Hints, ProviderInfo, Queue, Release, Renewal,
+    Subscription, Transfer, Ttl, ValueWrite, Values, async_trait,
+};
+use lock_core::{
+    Error, ErrorKind, FencedValue, FencingToken, Lock, LockKey, LockProvider, Result,
+    ValueSnapshot, ValueVersion, forward,
+};
+use lock_memory::MemoryProvider;
+use tokio::task::yield_now;
+
+use super::keys::Keys;
+use super::replica::Process;
+use super::trap::Trap;
+
+/// The store, as one process sees it.
+///
+/// The network's faults wrap this, so even a late request is refused if its sender has stopped.
+#[derive(Clone, Debug)]
+pub(super) struct Link {
+    pub(super) store: MemoryProvider,
+    pub(super) process: Process,
+    pub(super) keys: Keys,
+    pub(super) traps: Arc<[Arc<Trap>]>,
+}
+
+impl Link {
+    /// Returns the store, if the process is running.
+    async fn reach(&self) -> Result<&MemoryProvider> {
+        // A stopped process must not act on the error. Its own future is not polled again until it
+        // resumes, so only the client's background tasks get past this while it is stopped.
+        if !self.process.is_running() {
+            yield_now().await;
+        }
+        if self.process.is_running() {
+            return Ok(&self.store);
+        }
+        let error = Error::new(ErrorKind::Unavailable, "injected: the replica has stopped");
+        Err(error.with_effect(Effect::NotApplied))
+    }
+
+    /// Like [`reach`](Self::reach), for a request that can spring a trap.
+    async fn reach_to_write(&self, key: &LockKey) -> Result<&MemoryProvider> {
+        self.reach().await?;
+        self.traps.iter().for_each(|trap| trap.before_write(&self.process.replica, key));
+        self.reach().await
+    }
+}
+
+fn missing() -> Error {
+    Error::new(ErrorKind::Unsupported, "the memory store has lost an optional trait")
+}
+
+#[deny(clippy::missing_trait_methods)]
+impl LockProvider for Link {
+    fn info(&self) -> &ProviderInfo {
+        self.store.info()
+    }
+
+    fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
+        let key = claim.key().clone();
+        Arc::new(LinkedLock { link: self.clone(), key, lock: self.store.lock(claim) })
+    }
+
+    // The faults around a link hide both of these from the client.
+    forward!(|this| this.store => RenewBatch, Batch);
+    forward!(|this| this.store => intercept Inspect, List, Revoke, Values, Examine);
+}
+
+forward!(impl Inspect, List, Revoke, Examine for Link: |this| this.reach().await?, else missing());
+
+#[async_trait]
+impl Values for Link {
+    async fn read_value(&self, key: &LockKey) -> Result<ValueSnapshot> {
+        self.reach().await?.read_value(key).await
+    }
+
+    async fn swap_value(
+        &self,
+        key: &LockKey,
+        expected: Option<ValueVersion>,
+        new: &FencedValue,
+        ttl: Ttl,
+    ) -> Result<ValueWrite> {
+        self.reach_to_write(key).await?.swap_value(key, expected, new, ttl).await
+    }
+}
+
+#[derive(Debug)]
+struct LinkedLock {
+    link: Link,
+    key: LockKey,
+    lock: Arc<dyn Lock>,
+}
+
+impl LinkedLock {
+    async fn attempt(&self, request: impl Future<Output = Result<Attempt>>) -> Result<Attempt> {
+        self.link.reach_to_write(&self.key).await?;
+        self.link.keys.insert(&self.key);
+        let attempt = request.await?;
+        if matches!(attempt, Attempt::Granted(_)) {
+            self.report_grant();
+        }
+        Ok(attempt)
+    }
+
+    async fn give_up<T>(&self, request: impl Future<Output = Result<T>>) -> Result<T> {
+        let Link { process, traps, .. } = &self.link;
+        self.link.reach_to_write(&self.key).await?;
+        let response = request.await?;
+        traps.iter().for_each(|trap| trap.after_release(&process.replica, &self.key));
+        Ok(response)
+    }
+
+    fn report_grant(&self) {
+        let Link { process, traps, .. } = &self.link;
+        traps.iter().for_each(|trap| trap.after_grant(&process.replica, &self.key));
+    }
+}
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl Lock for LinkedLock {
+    async fn try_acquire(&self) -> Result<Attempt> {
+        self.attempt(self.lock.try_acquire()).await
+    }
+
+    async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
+        self.link.reach().await?;
+        self.lock.renew(ttl).await
+    }
+
+    async fn release(&self) -> Result<Release> {
+        self.give_up(self.lock.release()).await
+    }
+
+    fn has_met_rival(&self) -> bool {
+        self.lock.has_met_rival()
+    }
+
+    forward!(|this| this.lock => intercept Hints, Queue, HandOver, FencingFloor);
+}
+
+#[async_trait]
+impl Hints for LinkedLock {
+    async fn subscribe(&self) -> Result<Subscription> {
+        self.link.reach().await?;
+        self.lock.as_hints().ok_or_else(missing)?.subscribe().await
+    }
+
+    async fn try_acquire_or_listen(&self) -> Result<Attempt> {
+        self.attempt(self.lock.as_hints().ok_or_else(missing)?.try_acquire_or_listen()).await
+    }
+}
+
+#[async_trait]
+impl Queue for LinkedLock {
+    async fn try_acquire_or_enqueue(&self) -> Result<Attempt> {
+        self.attempt(self.lock.as_queue().ok_or_else(missing)?.try_acquire_or_enqueue()).await
+    }
+}
+
+#[async_trait]
+impl HandOver for LinkedLock {
+    async fn hand_over(&self, next: &Claim) -> Result<Transfer> {
+        let request = self.lock.as_hand_over().ok_or_else(missing)?.hand_over(next);
+        let transfer = self.give_up(request).await?;
+        if matches!(transfer, Transfer::Granted { .. }) {
+            self.report_grant();
+        }
+        Ok(transfer)
+    }
+}
+
+#[async_trait]
+impl FencingFloor for LinkedLock {
+    async fn try_acquire_above(&self, floor: FencingToken) -> Result<Attempt> {
+        let lock = self.lock.as_fencing_floor().ok_or_else(missing)?;
+        self.attempt(lock.try_acquire_above(floor)).await
+    }
+
+    async fn raise(&self, to: FencingToken) -> Result<Option<FencingToken>> {
+        self.link.reach().await?;
+        self.lock.as_fencing_floor().ok_or_else(missing)?.raise(to).await
+    }
+}
