@@ -16,7 +16,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use leasehold::fencing::{FencingGate, StaleHolder};
-use leasehold::testkit::search::{Incident, incidents, simulate};
+use leasehold::testkit::search::{Incident, incidents, simulate_each};
 use leasehold::{Lease, LockClient};
 use proptest::prelude::*;
 use proptest::test_runner::{RngSeed, TestCaseResult, TestError, TestRunner};
@@ -48,11 +48,11 @@ struct Billing {
 }
 
 impl Billing {
-    /// Runs one replica, which retries each of its orders until it succeeds.
+    /// Runs one replica, which retries each order until it succeeds, and starts over after a crash.
     async fn serve(&self, locks: LockClient, orders: &[Order]) {
         for &order in orders {
-            let lock = || locks.lock(KEY).ttl(Duration::from_secs(5));
-            while !matches!(lock().run(|lease| self.bill(lease, order)).await, Ok(Ok(()))) {
+            while !matches!(locks.lock(KEY).run(|lease| self.bill(lease, order)).await, Ok(Ok(())))
+            {
                 sleep(Duration::from_secs(1)).await;
             }
         }
@@ -96,13 +96,8 @@ impl Billing {
 /// Bills six orders on three replicas while the incidents happen, and then checks the books.
 fn check(bug: Option<Bug>, incidents: &[Incident]) -> TestCaseResult {
     let billing = Billing { bug, ..Billing::default() };
-    simulate(incidents, async |[a, b, c]| {
-        tokio::join!(
-            billing.serve(a, &[1, 4]),
-            billing.serve(b, &[2, 5]),
-            billing.serve(c, &[3, 6])
-        )
-    });
+    let orders = [[1, 4], [2, 5], [3, 6]];
+    simulate_each(incidents, async |replica, locks| billing.serve(locks, &orders[replica]).await);
 
     let (numbers, mut invoiced): (Vec<_>, Vec<_>) = billing.invoices.take().into_iter().unzip();
     let mut charged = billing.charges.take();

@@ -1,10 +1,7 @@
 //! One run: a store, the replicas that share it, and the injection of incidents.
 
 use std::array;
-use std::future::poll_fn;
-use std::iter::zip;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
 use lock_core::__client::{run_on_host, set_host};
@@ -15,6 +12,7 @@ use lock_memory::{Fault, MemoryProvider};
 use tokio::time::sleep;
 
 use super::incident::{Incident, Trouble};
+use super::join::join;
 use super::keys::{Keys, stands_for};
 use super::link::Link;
 use super::replica::{Process, Replica, Stop};
@@ -30,7 +28,7 @@ pub(super) struct Cluster<const REPLICAS: usize> {
     replicas: [Arc<Replica>; REPLICAS],
     options: fn(ClientBuilder) -> ClientBuilder,
     keys: Keys,
-    traps: Arc<[Arc<Trap>]>,
+    traps: Arc<[Trap]>,
 }
 
 impl<const REPLICAS: usize> Cluster<REPLICAS> {
@@ -45,7 +43,7 @@ impl<const REPLICAS: usize> Cluster<REPLICAS> {
             replicas: array::from_fn(|_| Arc::default()),
             options,
             keys: Keys::default(),
-            traps: incidents.iter().filter_map(trap).map(Arc::new).collect(),
+            traps: incidents.iter().filter_map(trap).collect(),
         };
         for &incident in incidents {
             spawn(cluster.clone().inject(incident));
@@ -59,7 +57,7 @@ impl<const REPLICAS: usize> Cluster<REPLICAS> {
 
     /// Returns a client for each replica, which crashes and pauses only cut off.
     pub(super) fn clients(&self) -> [LockClient; REPLICAS] {
-        self.replicas.each_ref().map(|replica| self.client(replica.immortal()))
+        self.replicas.each_ref().map(|replica| self.client(self.link(replica.immortal())))
     }
 
     /// Runs the service on every replica, until each has returned.
@@ -73,23 +71,26 @@ impl<const REPLICAS: usize> Cluster<REPLICAS> {
     /// Runs the service on one replica, and again after each crash.
     async fn serve<T>(&self, replica: usize, service: &impl AsyncFn(usize, LockClient) -> T) -> T {
         loop {
-            let process = self.replicas[replica].start().await;
-            let mut locks = self.client(process.clone());
-            set_host(&mut locks, Arc::new(process));
+            let link = self.link(self.replicas[replica].start().await);
+            let mut locks = self.client(link.clone());
+            set_host(&mut locks, Arc::new(link));
             if let Some(output) = run_on_host(&locks, service(replica, locks.clone())).await {
                 return output;
             }
         }
     }
 
-    fn client(&self, process: Process) -> LockClient {
-        let network = process.replica.network.clone();
-        let link = Link {
+    fn link(&self, process: Process) -> Link {
+        Link {
             store: self.store.clone(),
             process,
             keys: self.keys.clone(),
             traps: Arc::clone(&self.traps),
-        };
+        }
+    }
+
+    fn client(&self, link: Link) -> LockClient {
+        let network = link.process.replica.network.clone();
         let client = (self.options)(LockClient::builder(network.around(link))).build();
         client
             .unwrap_or_else(|error| panic!("the options of `Search::client` are invalid: {error}"))
@@ -131,28 +132,10 @@ impl<const REPLICAS: usize> Cluster<REPLICAS> {
 /// Returns the trap for an incident that is tied to a key's holder.
 fn trap(incident: &Incident) -> Option<Trap> {
     let millis = Duration::from_millis;
-    let (key, after_ms, stop) = match incident.trouble {
-        Trouble::HolderCrash { key, after_ms, ms } => (key, after_ms, Stop::Crash(millis(ms))),
-        Trouble::HolderPause { key, after_ms, ms } => (key, after_ms, Stop::Pause(millis(ms))),
+    let (key, steps, stop) = match incident.trouble {
+        Trouble::HolderCrash { key, steps, ms } => (key, steps, Stop::Crash(millis(ms))),
+        Trouble::HolderPause { key, steps, ms } => (key, steps, Stop::Pause(millis(ms))),
         _ => return None,
     };
-    Some(Trap::new(key, millis(incident.at_ms), millis(after_ms), stop))
-}
-
-/// Runs futures concurrently in this task, so that they can borrow from the test.
-async fn join<F: Future, const N: usize>(futures: [F; N]) -> [F::Output; N] {
-    let mut futures = futures.map(Box::pin);
-    let mut outputs = [const { None }; N];
-    poll_fn(|context| {
-        for (future, output) in zip(&mut futures, &mut outputs) {
-            if output.is_none()
-                && let Poll::Ready(finished) = future.as_mut().poll(context)
-            {
-                *output = Some(finished);
-            }
-        }
-        if outputs.iter().all(Option::is_some) { Poll::Ready(()) } else { Poll::Pending }
-    })
-    .await;
-    outputs.map(|output| output.expect("every future has finished"))
+    Some(Trap::new(key, millis(incident.at_ms), steps, stop))
 }

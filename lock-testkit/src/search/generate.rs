@@ -15,16 +15,28 @@ const MAX_INCIDENTS: usize = 8;
 const VERBS: &[Verb] =
     &[Verb::TryAcquire, Verb::Renew, Verb::Release, Verb::HandOver, Verb::WriteValue];
 
-pub(super) fn lists(
-    keys: &'static [&'static str],
-    replicas: usize,
-    period: Duration,
-    longest_delay: Duration,
-) -> impl Strategy<Value = Vec<Incident>> {
-    // The client absorbs most lost and late messages, so the other kinds get more of the cases.
-    let parts = (select(keys), 0..replicas, select(VERBS), any_scale(period), time(longest_delay));
-    let trouble =
-        (0..15, parts).prop_map(|(kind, (key, replica, verb, after_ms, ms))| match kind {
+/// The values from which any kind of incident can be made, so that its kind can shrink too.
+#[derive(Debug)]
+struct Draw {
+    at_ms: u64,
+    kind: u8,
+    key: &'static str,
+    replica: usize,
+    verb: Verb,
+    steps: u32,
+    ms: u64,
+}
+
+impl Draw {
+    const KINDS: u8 = 17;
+
+    /// Makes the incident, with its duration halved this often.
+    fn incident(self, halvings: u32) -> Incident {
+        let Self { at_ms, kind, key, replica, verb, steps, ms } = self;
+        let ms = ms >> halvings;
+
+        // The client absorbs most lost and late messages, so the other kinds get more of the cases.
+        let trouble = match kind {
             0..3 => Trouble::Expiry { key },
             3 => Trouble::Outage { replica, ms },
             4 => Trouble::LostResponse { replica, verb },
@@ -32,39 +44,60 @@ pub(super) fn lists(
             6 => Trouble::LateRequest { replica, verb, ms },
             7 => Trouble::Crash { replica, ms },
             8..10 => Trouble::Pause { replica, ms },
-            10..12 => Trouble::HolderCrash { key, after_ms, ms },
-            _ => Trouble::HolderPause { key, after_ms, ms },
-        });
+            10..12 => Trouble::HolderCrash { key, steps, ms },
+            _ => Trouble::HolderPause { key, steps, ms },
+        };
+        Incident { at_ms, trouble }
+    }
+}
 
-    let incident = (time(period), trouble).prop_map(|(at_ms, trouble)| Incident { at_ms, trouble });
-    let incidents = prop::collection::vec(incident, 0..=MAX_INCIDENTS);
+pub(super) fn lists(
+    keys: &'static [&'static str],
+    replicas: usize,
+    period: Duration,
+    longest_delay: Duration,
+) -> impl Strategy<Value = Vec<Incident>> {
+    let target = (select(keys), 0..replicas, select(VERBS));
+    let draw = (start(period), 0..Draw::KINDS, target, steps(), length(longest_delay));
+    let draw = draw.prop_map(|(at_ms, kind, (key, replica, verb), steps, ms)| Draw {
+        at_ms,
+        kind,
+        key,
+        replica,
+        verb,
+        steps,
+        ms,
+    });
+    let draws = prop::collection::vec(draw, 0..=MAX_INCIDENTS);
+
+    // A third of the lists have only shorter incidents, since a long one hides what those do.
+    let halvings = prop_oneof![2 => Just(0), 1 => 1..=8_u32].no_shrink();
 
     // proptest removes incidents first, and then simplifies the rest, which can make more of them
     // needless. These flags start out true, and give it a second chance to remove those.
     let flags = [prop::bool::weighted(1.0); MAX_INCIDENTS];
-    (incidents, flags).prop_map(|(incidents, flags)| {
-        zip(incidents, flags).filter_map(|(incident, keep)| keep.then_some(incident)).collect()
+    (draws, halvings, flags).prop_map(|(draws, halvings, flags)| {
+        zip(draws, flags).filter_map(|(draw, keep)| keep.then(|| draw.incident(halvings))).collect()
     })
 }
 
-/// Generates milliseconds up to `max`. Two thirds are spread evenly, and the rest over all scales.
-fn time(max: Duration) -> impl Strategy<Value = u64> {
-    halved(max, prop_oneof![2 => Just(0), 1 => halvings(max)])
-}
-
-/// Generates milliseconds up to `max`, with a few milliseconds as likely as a few seconds.
-fn any_scale(max: Duration) -> impl Strategy<Value = u64> {
-    halved(max, halvings(max))
-}
-
-/// Generates how often to halve a time, up to the number that takes `max` to zero.
-fn halvings(max: Duration) -> impl Strategy<Value = u32> {
-    0..=u64::BITS - millis(max).leading_zeros()
-}
-
-fn halved(max: Duration, halvings: impl Strategy<Value = u32>) -> impl Strategy<Value = u64> {
+/// Generates a time within the period. A quarter of them are spread over all scales, down to zero,
+/// for the sake of a service that finishes early.
+fn start(period: Duration) -> impl Strategy<Value = u64> {
+    let max = millis(period);
+    let halvings = prop_oneof![3 => Just(0), 1 => 0..=u64::BITS - max.leading_zeros()];
     // Shrinking the number of halvings would make the time longer.
-    (0..=millis(max), halvings.no_shrink()).prop_map(|(ms, halvings)| ms.unbounded_shr(halvings))
+    (0..=max, halvings.no_shrink()).prop_map(|(ms, halvings)| ms.unbounded_shr(halvings))
+}
+
+/// Generates a duration up to `max`. Three quarters exceed half of that, which is about the TTL.
+fn length(max: Duration) -> impl Strategy<Value = u64> {
+    (0..=millis(max), 0..=millis(max)).prop_map(|(one, other)| one.max(other))
+}
+
+/// Generates a number of steps below 32, and below 4 about half of the time.
+fn steps() -> impl Strategy<Value = u32> {
+    (0..32_u32, (0..4).no_shrink()).prop_map(|(steps, halvings)| steps >> halvings)
 }
 
 fn millis(time: Duration) -> u64 {

@@ -31,7 +31,8 @@ pub struct Incident {
 /// the locks that the recipe takes, but not for the markers with which it remembers finished work.
 ///
 /// Crashes and pauses need [`simulate_each`](super::simulate_each). Under
-/// [`simulate`](super::simulate), they only cut the replica off from the store.
+/// [`simulate`](super::simulate), they only cut the replica off from the store, a holder at the end
+/// of its work.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Trouble {
@@ -90,22 +91,23 @@ pub enum Trouble {
     },
     /// The next replica to acquire a key has a [`Crash`](Self::Crash) while it holds the lock.
     ///
-    /// If its work ends within `after_ms`, it crashes just before the request that would record the
-    /// work or release the lock. A holder whose work takes no time is passed over.
+    /// It first takes some *steps*, each of which is all that it does at one instant of simulated
+    /// time. If its work ends sooner, it crashes just before the request that would record the work
+    /// or release the lock. A holder whose work takes no time is passed over.
     HolderCrash {
         /// The key whose holder crashes.
         key: &'static str,
-        /// The time from the acquisition to the crash, in milliseconds.
-        after_ms: u64,
-        /// The time until the replica starts again, in milliseconds.
+        /// How many steps it takes after the one in which it acquired the key.
+        steps: u32,
+        /// The time until it starts again, in milliseconds.
         ms: u64,
     },
     /// Like [`HolderCrash`](Self::HolderCrash), with a [`Pause`](Self::Pause) instead.
     HolderPause {
         /// The key whose holder is paused.
         key: &'static str,
-        /// The time from the acquisition to the pause, in milliseconds.
-        after_ms: u64,
+        /// How many steps it takes after the one in which it acquired the key.
+        steps: u32,
         /// The length of the pause, in milliseconds.
         ms: u64,
     },

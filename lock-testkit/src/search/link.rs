@@ -1,8 +1,10 @@
-//! A process's access to the store, which ends when the process stops and shows the traps its
-//! requests.
+//! A process's access to the store, which ends when the process stops. It also shows the traps what
+//! the process does.
 
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
+use lock_core::__client::Host;
 use lock_core::backend::{
     Attempt, Claim, Effect, FencingFloor, HandOver, Hints, ProviderInfo, Queue, Release, Renewal,
     Subscription, Transfer, Ttl, ValueWrite, Values, async_trait,
@@ -26,7 +28,7 @@ pub(super) struct Link {
     pub(super) store: MemoryProvider,
     pub(super) process: Process,
     pub(super) keys: Keys,
-    pub(super) traps: Arc<[Arc<Trap>]>,
+    pub(super) traps: Arc<[Trap]>,
 }
 
 impl Link {
@@ -49,6 +51,15 @@ impl Link {
         self.reach().await?;
         self.traps.iter().for_each(|trap| trap.before_write(&self.process.replica, key));
         self.reach().await
+    }
+}
+
+impl Host for Link {
+    fn poll_alive(&self, context: &mut Context<'_>) -> Poll<bool> {
+        if self.process.is_running() {
+            self.traps.iter().for_each(|trap| trap.before_poll(&self.process.replica));
+        }
+        self.process.poll_alive(context)
     }
 }
 

@@ -38,6 +38,7 @@
 mod cluster;
 mod generate;
 mod incident;
+mod join;
 mod key_check;
 mod keys;
 mod link;

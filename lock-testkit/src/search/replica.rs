@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use lock_core::__client::Host;
 use lock_core::__private::{locked, spawn};
 use lock_memory::Faults;
 use tokio::time::sleep;
@@ -82,6 +81,15 @@ impl Process {
         self.status(&locked(&self.replica.state)) == Poll::Ready(true)
     }
 
+    /// See [`Host::poll_alive`](lock_core::__client::Host::poll_alive).
+    pub(super) fn poll_alive(&self, context: &mut Context<'_>) -> Poll<bool> {
+        let mut state = locked(&self.replica.state);
+        if !state.wakers.iter().any(|waker| waker.will_wake(context.waker())) {
+            state.wakers.push(context.waker().clone());
+        }
+        self.status(&state)
+    }
+
     fn status(&self, state: &State) -> Poll<bool> {
         if self.crashes.is_some_and(|at_start| at_start < state.crashes) {
             Poll::Ready(false)
@@ -90,15 +98,5 @@ impl Process {
         } else {
             Poll::Ready(true)
         }
-    }
-}
-
-impl Host for Process {
-    fn poll_alive(&self, context: &mut Context<'_>) -> Poll<bool> {
-        let mut state = locked(&self.replica.state);
-        if !state.wakers.iter().any(|waker| waker.will_wake(context.waker())) {
-            state.wakers.push(context.waker().clone());
-        }
-        self.status(&state)
     }
 }

@@ -1,23 +1,23 @@
-//! Crashes and pauses that wait for the next holder of a key, and so hit even very short work.
+//! Crashes and pauses that wait for the next holder of a key.
+//!
+//! They count the holder's steps instead of its time, so a short step is hit as often as a long one.
 
-use std::mem;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lock_core::__private::{locked, spawn};
+use lock_core::__private::locked;
 use lock_core::LockKey;
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::keys::{below, stands_for};
 use super::replica::{Replica, Stop};
 
-/// Stops one holder of a key: some time after its grant, or at the end of its work if that is
+/// Stops one holder of a key: some steps after its grant, or at the end of its work if that is
 /// sooner.
 #[derive(Debug)]
 pub(super) struct Trap {
     name: &'static str,
-    after: Duration,
+    steps: u32,
     stop: Stop,
     created: Instant,
     /// How long after its creation the trap ignores grants.
@@ -36,32 +36,47 @@ enum State {
 struct Holder {
     replica: Arc<Replica>,
     key: LockKey,
-    since: Instant,
-    timer: JoinHandle<()>,
+    granted: Instant,
+    /// The steps that it has begun since the grant, and the time of the latest.
+    steps: u32,
+    stepped: Instant,
 }
 
 impl Trap {
-    pub(super) fn new(name: &'static str, delay: Duration, after: Duration, stop: Stop) -> Self {
+    pub(super) fn new(name: &'static str, delay: Duration, steps: u32, stop: Stop) -> Self {
         let state = Mutex::new(State::Waiting);
-        Self { name, after, stop, created: Instant::now(), delay, state }
+        Self { name, steps, stop, created: Instant::now(), delay, state }
     }
 
     /// Starts to follow a replica that has just been granted a key, if the trap is waiting for it.
-    pub(super) fn after_grant(self: &Arc<Self>, replica: &Arc<Replica>, key: &LockKey) {
+    pub(super) fn after_grant(&self, replica: &Arc<Replica>, key: &LockKey) {
         let mut state = locked(&self.state);
         let is_set = matches!(*state, State::Waiting) && self.created.elapsed() >= self.delay;
-        if !is_set || !stands_for(self.name, key.as_str()) {
+        if is_set && stands_for(self.name, key.as_str()) {
+            let now = Instant::now();
+            *state = State::Following(Holder {
+                replica: Arc::clone(replica),
+                key: key.clone(),
+                granted: now,
+                steps: 0,
+                stepped: now,
+            });
+        }
+    }
+
+    /// Stops the holder if it is about to take one step too many.
+    pub(super) fn before_poll(&self, replica: &Arc<Replica>) {
+        let mut state = locked(&self.state);
+        let Some(holder) = state.holder(replica) else { return };
+        if holder.stepped == Instant::now() {
             return;
         }
 
-        let trap = Arc::clone(self);
-        let timer = spawn(async move {
-            sleep(trap.after).await;
-            trap.spring();
-        });
-        let replica = Arc::clone(replica);
-        let since = Instant::now();
-        *state = State::Following(Holder { replica, key: key.clone(), since, timer });
+        if holder.steps == self.steps {
+            return self.spring(&mut state, replica);
+        }
+        holder.steps += 1;
+        holder.stepped = Instant::now();
     }
 
     /// Stops the holder if it is about to record its work or give up its lock.
@@ -69,34 +84,31 @@ impl Trap {
     /// That is its first write to the lock or its markers, other than a renewal, after time has
     /// passed. The writes with which a recipe prepares the work come at the instant of the grant.
     pub(super) fn before_write(&self, replica: &Arc<Replica>, key: &LockKey) {
-        let has_worked = locked(&self.state).holder(replica).is_some_and(|holder| {
-            let is_related = *key == holder.key || below(self.name, key.as_str()).is_some();
-            is_related && holder.since < Instant::now()
-        });
-        if has_worked {
-            self.spring();
+        let mut state = locked(&self.state);
+        let Some(holder) = state.holder(replica) else { return };
+        let is_related = *key == holder.key || below(self.name, key.as_str()).is_some();
+        if is_related && holder.granted < Instant::now() {
+            self.spring(&mut state, replica);
         }
     }
 
     /// Waits for the next holder, if this one has released its lock without springing the trap.
     pub(super) fn after_release(&self, replica: &Arc<Replica>, key: &LockKey) {
         let mut state = locked(&self.state);
-        if let Some(holder) = state.holder(replica).filter(|holder| holder.key == *key) {
-            holder.timer.abort();
+        if state.holder(replica).is_some_and(|holder| holder.key == *key) {
             *state = State::Waiting;
         }
     }
 
-    fn spring(&self) {
-        if let State::Following(holder) = mem::replace(&mut *locked(&self.state), State::Sprung) {
-            holder.replica.stop(self.stop);
-        }
+    fn spring(&self, state: &mut State, replica: &Arc<Replica>) {
+        *state = State::Sprung;
+        replica.stop(self.stop);
     }
 }
 
 impl State {
     /// Returns the holder that is being followed, if it is this replica.
-    fn holder(&self, replica: &Arc<Replica>) -> Option<&Holder> {
+    fn holder(&mut self, replica: &Arc<Replica>) -> Option<&mut Holder> {
         match self {
             Self::Following(holder) if Arc::ptr_eq(&holder.replica, replica) => Some(holder),
             _ => None,

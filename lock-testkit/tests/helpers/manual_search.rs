@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use leasehold::LockClient;
-use leasehold::testkit::search::{incidents, simulate};
+use leasehold::testkit::search::{incidents, simulate_each};
 use proptest::prelude::*;
 
 async fn issue(locks: LockClient, issued: &RefCell<Vec<usize>>) -> leasehold::Result<()> {
@@ -22,9 +22,7 @@ proptest! {
     #[test]
     fn numbers_are_unique(incidents in incidents(&["numbers"])) {
         let issued = RefCell::default();
-        let _results = simulate(&incidents, async |[a, b, c]| {
-            tokio::join!(issue(a, &issued), issue(b, &issued), issue(c, &issued))
-        });
+        let _results = simulate_each(&incidents, async |_, locks| issue(locks, &issued).await);
 
         let issued = issued.take();
         prop_assert!(issued.is_sorted_by(|a, b| a < b), "issued {issued:?}");

@@ -1,17 +1,21 @@
 //! The module `search`: what it generates, that a run repeats, and its messages.
 
+mod keys;
+mod stops;
+
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 use std::time::Duration;
 
-use leasehold::LockClient;
-use leasehold::memory::Verb;
 use leasehold::recipes::{Job, Schedule};
-use leasehold::testkit::search::{Incident, Search, Trouble, incidents, simulate};
+use leasehold::testkit::search::{
+    Incident, Search, Trouble, Verb, incidents, simulate, simulate_each,
+};
+use leasehold::{Capability, LockClient};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
-use proptest::test_runner::{RngSeed, TestRunner};
+use proptest::test_runner::{RngSeed, TestError, TestRunner};
 use tokio::time::{Instant, sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -25,7 +29,7 @@ fn incidents_reach_every_replica_and_write_within_the_settings() {
     let search = Search::<5>::new().period(60 * SECOND).longest_delay(SECOND);
     let strategy = search.incidents(&["k"]);
     let mut runner = TestRunner::new(seeded());
-    let all = (0..300).flat_map(|_| strategy.new_tree(&mut runner).unwrap().current());
+    let all = (0..1_000).flat_map(|_| strategy.new_tree(&mut runner).unwrap().current());
 
     let mut replicas = BTreeSet::new();
     let mut verbs = BTreeSet::new();
@@ -43,6 +47,54 @@ fn incidents_reach_every_replica_and_write_within_the_settings() {
     assert_eq!(Vec::from_iter(replicas), [0, 1, 2, 3, 4]);
     let writes = ["hand_over", "release", "renew", "try_acquire", "write_value"];
     assert_eq!(Vec::from_iter(verbs), writes);
+}
+
+#[test]
+fn default_outages_are_often_short_and_often_outlast_the_ttl() {
+    let strategy = incidents(&["k"]);
+    let mut runner = TestRunner::new(seeded());
+    let all = (0..1_000).flat_map(|_| strategy.new_tree(&mut runner).unwrap().current());
+    let outages = Vec::from_iter(all.filter_map(|incident| match incident.trouble {
+        Trouble::Outage { ms, .. } => Some(Duration::from_millis(ms)),
+        _ => None,
+    }));
+
+    let short = outages.iter().filter(|&&time| time < 5 * SECOND).count();
+    let long = outages.iter().filter(|&&time| time > LockClient::DEFAULT_TTL).count();
+    assert!(short > outages.len() / 6, "{short} of {}", outages.len());
+    assert!(long > outages.len() / 3, "{long} of {}", outages.len());
+}
+
+#[test]
+fn default_search_finds_that_a_job_of_two_milliseconds_can_run_twice() {
+    let result = TestRunner::new(seeded()).run(&incidents(&["report"]), |incidents| {
+        let runs = RefCell::new(0);
+        simulate_each(&incidents, async |_, locks| {
+            let job = Job::builder(&locks, "report").build().unwrap();
+            let work = async |_run| {
+                sleep(Duration::from_millis(2)).await;
+                *runs.borrow_mut() += 1;
+                std::io::Result::Ok(())
+            };
+            let _ = timeout(100 * SECOND, job.serve(Schedule::every(3_600 * SECOND), work)).await;
+        });
+        prop_assert!(runs.take() <= 1);
+        Ok(())
+    });
+
+    let Err(TestError::Fail(_, incidents)) = result else { panic!("{result:?}") };
+    assert_eq!(incidents.len(), 1, "{incidents:?}");
+}
+
+#[test]
+fn clients_pass_the_production_check_and_have_the_options_of_the_search() {
+    const SEARCH: Search<2> = Search::new().client(|client| client.ttl(Duration::from_secs(7)));
+    let ttls = SEARCH.simulate_each(&[], async |replica, locks| {
+        locks.require([Capability::CrossProcess]).unwrap();
+        let guard = locks.lock("k").acquire().await.unwrap();
+        (replica, guard.ttl())
+    });
+    assert_eq!(ttls, [(0, 7 * SECOND), (1, 7 * SECOND)]);
 }
 
 /// With the real date, the first occurrence could come at any time.
@@ -72,7 +124,22 @@ fn served_job_runs_at_the_same_times_and_meets_its_incident() {
 
 #[test]
 fn mistakes_say_what_to_change() {
-    let mistakes: [(fn(), &str); 4] = [
+    let mistakes: [(fn(), &str); 6] = [
+        (
+            || {
+                <Search>::new()
+                    .client(|client| client.ttl(Duration::ZERO))
+                    .simulate(&[], async |_| ())
+            },
+            "the options of `Search::client` are invalid: ",
+        ),
+        (
+            || {
+                let trouble = Trouble::Crash { replica: 4, ms: 1 };
+                simulate_each(&[Incident { at_ms: 0, trouble }], async |_, _| ());
+            },
+            "use a `Search<5>`",
+        ),
         (|| drop(incidents(&[])), "name at least one key"),
         (
             || {
