@@ -1,6 +1,8 @@
 //! Generating lists of incidents that shrink well.
 
 use std::iter::zip;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use lock_memory::Verb;
@@ -8,6 +10,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::incident::{Incident, Trouble};
+use super::shrink::{OrShorter, SHORT};
 
 const MAX_INCIDENTS: usize = 8;
 
@@ -57,8 +60,19 @@ pub(super) fn lists(
     period: Duration,
     longest_delay: Duration,
 ) -> impl Strategy<Value = Vec<Incident>> {
+    let lists = |lengths| lists_of(lengths, keys, replicas, period, longest_delay);
+    OrShorter { lists: lists(0..=MAX_INCIDENTS), short_lists: Arc::new(lists(SHORT..=SHORT)) }
+}
+
+fn lists_of(
+    lengths: RangeInclusive<usize>,
+    keys: &'static [&'static str],
+    replicas: usize,
+    period: Duration,
+    longest_delay: Duration,
+) -> impl Strategy<Value = Vec<Incident>> {
     let target = (select(keys), 0..replicas, select(VERBS));
-    let draw = (start(period), 0..Draw::KINDS, target, steps(), length(longest_delay));
+    let draw = (start(period), 0..Draw::KINDS, target, steps(), delay(longest_delay));
     let draw = draw.prop_map(|(at_ms, kind, (key, replica, verb), steps, ms)| Draw {
         at_ms,
         kind,
@@ -68,7 +82,7 @@ pub(super) fn lists(
         steps,
         ms,
     });
-    let draws = prop::collection::vec(draw, 0..=MAX_INCIDENTS);
+    let draws = prop::collection::vec(draw, lengths);
 
     // A third of the lists have only shorter incidents, since a long one hides what those do.
     let halvings = prop_oneof![2 => Just(0), 1 => 1..=8_u32].no_shrink();
@@ -91,7 +105,7 @@ fn start(period: Duration) -> impl Strategy<Value = u64> {
 }
 
 /// Generates a duration up to `max`. Three quarters exceed half of that, which is about the TTL.
-fn length(max: Duration) -> impl Strategy<Value = u64> {
+fn delay(max: Duration) -> impl Strategy<Value = u64> {
     (0..=millis(max), 0..=millis(max)).prop_map(|(one, other)| one.max(other))
 }
 

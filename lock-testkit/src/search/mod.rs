@@ -43,6 +43,7 @@ mod key_check;
 mod keys;
 mod link;
 mod replica;
+mod shrink;
 mod trap;
 
 use std::convert::identity;

@@ -86,6 +86,27 @@ fn default_search_finds_that_a_job_of_two_milliseconds_can_run_twice() {
     assert_eq!(incidents.len(), 1, "{incidents:?}");
 }
 
+/// Returns the shrunk list that a search reports, if these lists fail.
+fn shrunk(fails: impl Fn(&[Incident]) -> bool) -> Vec<Incident> {
+    let result = TestRunner::new(seeded()).run(&incidents(&["k"]), |incidents| {
+        prop_assert!(!fails(&incidents));
+        Ok(())
+    });
+    let Err(TestError::Fail(_, incidents)) = result else { panic!("{result:?}") };
+    incidents
+}
+
+#[test]
+fn long_failure_gives_way_to_a_short_one_if_there_is_one() {
+    let is_long = |incidents: &[Incident]| incidents.len() >= 5;
+    assert_eq!(shrunk(is_long).len(), 5);
+
+    // The first failure has no incident this late, and shrinking only makes them earlier.
+    let is_late = |incident: &Incident| incident.at_ms > 19_500;
+    let shrunk = shrunk(|incidents| is_long(incidents) || incidents.iter().any(is_late));
+    assert_eq!(shrunk.len(), 1, "{shrunk:?}");
+}
+
 #[test]
 fn clients_pass_the_production_check_and_have_the_options_of_the_search() {
     const SEARCH: Search<2> = Search::new().client(|client| client.ttl(Duration::from_secs(7)));
