@@ -150,7 +150,7 @@ fn mistakes_say_what_to_change() {
             || {
                 <Search>::new()
                     .client(|client| client.ttl(Duration::ZERO))
-                    .simulate(&[], async |_| ())
+                    .simulate(&[], async |_| ());
             },
             "the options of `Search::client` are invalid: ",
         ),
