@@ -13,8 +13,9 @@ use super::incident::Incident;
 /// The length of a failure that is short enough to read.
 pub(super) const SHORT: usize = 3;
 
-/// How many short lists are tried. By default, proptest stops shrinking after 1,024 runs in all.
-const TRIALS: u32 = 400;
+/// How many short lists are tried at most. By default, proptest gives up sooner, since it allows
+/// 1,024 runs for all of the shrinking.
+const TRIALS: u32 = 1_000;
 
 /// Generates `lists`. If one fails and does not shrink enough, this tries `short_lists` instead.
 #[derive(Debug)]
