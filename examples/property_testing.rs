@@ -51,8 +51,8 @@ impl Billing {
     /// Runs one replica, which retries each order until it succeeds, and starts over after a crash.
     async fn serve(&self, locks: LockClient, orders: &[Order]) {
         for &order in orders {
-            while !matches!(locks.lock(KEY).run(|lease| self.bill(lease, order)).await, Ok(Ok(())))
-            {
+            let bill = |lease| self.bill(lease, order);
+            while !matches!(locks.lock(KEY).run(bill).await, Ok(Ok(()))) {
                 sleep(Duration::from_secs(1)).await;
             }
         }

@@ -267,7 +267,7 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
     ) -> T {
         assert!(
             Handle::try_current().is_err(),
-            "`simulate` starts its own runtime, so it cannot be called inside one; call it from a \
+            "a simulation starts its own runtime, so it cannot run inside one; call it from a \
              plain `#[test]` instead of a `#[tokio::test]`"
         );
         if let Some(replica) = incidents.iter().filter_map(Incident::replica).max() {
