@@ -1,4 +1,4 @@
-//! The option `queue`. `mysql_queue.rs` tests the queue itself.
+//! The option `queue`. The conformance suite tests the queue itself.
 
 use std::time::Duration;
 

@@ -224,9 +224,9 @@ pub(crate) fn client_subject(queue: bool) -> ClientSubject<Proxied> {
 }
 
 /// The client behind the relay borrows from an application's pool of at most `size` connections.
-#[allow(dead_code, reason = "the queue's suites have no slow link")]
+#[allow(dead_code, reason = "the suites without the queue have no slow link")]
 pub(crate) fn pool_subject(size: usize) -> ClientSubject<Proxied> {
-    client_subject(false).relayed_with(
+    client_subject(true).relayed_with(
         |it| vec![lock_harness::loopback(it.db.server.port)],
         async move |it, relays| {
             let size = PoolConstraints::new(size, size).unwrap();

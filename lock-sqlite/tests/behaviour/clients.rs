@@ -2,4 +2,4 @@
 
 use lock_testkit::client_conformance;
 
-client_conformance!(sqlite, crate::support::client_subject(false));
+client_conformance!(sqlite, crate::support::client_subject(true));

@@ -3,5 +3,5 @@
 use lock_testkit::conformance;
 
 conformance!(sqlite, || async {
-    crate::support::subject(false).await.pin_skips(include_str!("../skips/sqlite.txt"))
+    crate::support::subject(true).await.pin_skips(include_str!("../skips/sqlite.txt"))
 });

@@ -29,11 +29,11 @@ const ALSO_IN_CI: [(&str, &str); 3] =
 /// The test targets that repeat a store's suites in another configuration. The slow tier runs them
 /// at [`CI_EFFORT`], like the suites on Valkey and MySQL.
 pub(super) const VARIANTS: [&str; 5] = [
-    "lock-mysql/mysql_queue",
+    "lock-mysql/mysql_polling",
     "lock-postgres/behind_a_pooler",
     "lock-postgres/sqlx_conformance",
     "lock-redis/topologies",
-    "lock-sqlite/sqlite_queue",
+    "lock-sqlite/sqlite_polling",
 ];
 
 /// The variable that gives the suites fixed numbers of rounds and of random schedules.
