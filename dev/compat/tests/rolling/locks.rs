@@ -1,6 +1,6 @@
 //! Exclusive locks, shared locks and semaphores across two versions.
 
-use crate::process::{Running, compete, exchange, peer};
+use crate::process::{compete, exchange};
 use crate::store::Store;
 use crate::versions::Version;
 
