@@ -84,6 +84,7 @@ impl Hold {
                 stray: matches!(obtained, Obtained::Acquired { stray: true, .. }),
                 bypasses: chain.bypasses,
                 busy: false,
+                starting: 0,
                 auto_renewing: false,
                 renewal_started: false,
                 resumed: matches!(obtained, Obtained::TakenOver),

@@ -23,8 +23,12 @@ impl<'a> LeaseChange<'a> {
     /// Reserves the next lease change, unless one is in flight.
     #[inline]
     pub(super) fn try_begin(hold: &'a Hold) -> Option<Self> {
-        let was_busy = std::mem::replace(&mut hold.state().busy, true);
-        (!was_busy).then(|| Self(hold))
+        let mut state = hold.state();
+        if state.busy || state.starting > 0 && state.over.is_some() {
+            return None;
+        }
+        state.busy = true;
+        Some(Self(hold))
     }
 }
 
@@ -32,5 +36,34 @@ impl Drop for LeaseChange<'_> {
     fn drop(&mut self) {
         self.0.state().busy = false;
         self.0.changed.notify_waiters();
+    }
+}
+
+/// Makes a release wait while a renewal's request is polled for the first time (guarantee G4).
+///
+/// A renewal gives up its [`LeaseChange`] and cancels its request as soon as the hold ends. If the
+/// request runs on another thread, that may be too late to stop it.
+pub(super) struct RenewalStart<'a>(&'a Hold);
+
+impl<'a> RenewalStart<'a> {
+    /// Returns `None` if no renewal may start any more.
+    pub(super) fn begin(hold: &'a Hold) -> Option<Self> {
+        let mut state = hold.state();
+        if !state.may_renew() {
+            return None;
+        }
+        state.starting += 1;
+        Some(Self(hold))
+    }
+}
+
+impl Drop for RenewalStart<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.state();
+        state.starting -= 1;
+        if state.over.is_some() {
+            drop(state);
+            self.0.changed.notify_waiters();
+        }
     }
 }

@@ -36,6 +36,8 @@ pub(super) struct HoldState {
     pub(super) bypasses: u8,
     /// A [`LeaseChange`](super::lease_change::LeaseChange) exists.
     pub(super) busy: bool,
+    /// How many [`RenewalStart`](super::lease_change::RenewalStart)s exist.
+    pub(super) starting: u16,
     /// The lease is renewed in the background.
     pub(super) auto_renewing: bool,
     /// The next background renewal has been polled, although it may still be waiting for a slot.

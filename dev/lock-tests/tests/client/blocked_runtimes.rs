@@ -5,7 +5,7 @@
 use std::future::{pending, ready};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -151,6 +151,33 @@ async fn renewals_leave_a_runtime_that_yields_only_between_long_steps() {
         thread::sleep(20 * TICK);
         tokio::task::yield_now().await;
     }
+}
+
+/// Covers G4.
+#[test]
+fn release_does_not_overtake_a_renewal_that_another_thread_is_starting() {
+    let lease = Arc::new(OnceLock::<Lease>::new());
+    let is_starting = Arc::new(AtomicBool::new(false));
+    let start_slowly = {
+        let lease = Arc::clone(&lease);
+        let is_starting = Arc::clone(&is_starting);
+        move || {
+            if let Some(lease) = lease.get() {
+                is_starting.store(true, SeqCst);
+                block_until(|| !lease.is_held());
+                thread::sleep(10 * TICK);
+                is_starting.store(false, SeqCst);
+            }
+            ready(())
+        }
+    };
+    let runtime = runtime();
+    let guard = runtime.block_on(lock(start_slowly).acquire()).unwrap();
+    lease.set(Lease::clone(&guard)).unwrap();
+
+    block_until(|| is_starting.load(SeqCst));
+    runtime.block_on(guard.release()).unwrap();
+    assert!(!is_starting.load(SeqCst));
 }
 
 /// Covers G2, G5.

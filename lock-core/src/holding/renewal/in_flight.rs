@@ -1,11 +1,13 @@
 //! One renewal of one lock, from its request to its response.
 
+use std::future::poll_fn;
 use std::sync::{Arc, MutexGuard};
 
 use super::interval::{After, next_due};
 use crate::backend::{Grant, Renewal};
 use crate::error::{Effect, Error, Partial, Result};
 use crate::holding::hold::Hold;
+use crate::holding::lease_change::RenewalStart;
 use crate::holding::state::{ColdState, HoldState};
 use crate::holding::validity::{Sent, Validity};
 use crate::loss::Loss;
@@ -40,12 +42,14 @@ impl<'a> RenewalInFlight<'a> {
 
     /// Sends a renewal by itself, and records the response.
     pub(super) async fn alone(hold: Arc<Hold>, ttl: Ttl) -> Result<Renewal> {
-        if !hold.state().may_renew() {
-            return Err(hold.lost_error());
-        }
-
+        let mut start = Some(RenewalStart::begin(&hold).ok_or_else(|| hold.lost_error())?);
         let renewal = RenewalInFlight::begin(&hold, ttl);
-        let response = (*hold.bound.lock).renew(ttl).await;
+        let mut request = (*hold.bound.lock).renew(ttl);
+        let response = poll_fn(move |context| {
+            let _start = start.take();
+            request.as_mut().poll(context)
+        })
+        .await;
 
         match &response {
             Ok(Renewal::Renewed(grant)) if grant.fencing == hold.fencing => {
