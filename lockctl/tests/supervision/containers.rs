@@ -53,16 +53,19 @@ fn every_subcommand_acts_as_init() {
 
 #[test]
 #[ignore = "needs user namespaces"]
-fn leftovers_are_killed_without_a_usable_proc() {
+fn leftovers_are_awaited_or_killed_without_a_usable_proc() {
     // SQLite needs `/proc` for the boot ID.
     let server = lock_harness::redis::Server::start();
     let lockctl = format!("lockctl --url {}", server.url());
-    let script = "run k --grace 100ms -c \"stubborn leftover & \
+    let killed = "run k --kill-leftovers --grace 100ms -c \"stubborn leftover & \
                   until [ -s leftover ]; do sleep 0.05; done\" && ! kill -0 $(cat leftover)";
+    let awaited = "run k -c \"(sleep 1; touch finished) &\" && test -e finished";
     let hidden = "exec unshare --map-root-user --mount sh -c 'mount -t tmpfs none /proc &&";
     // Without `--mount-proc`, `/proc` describes another namespace.
     for prefix in [hidden, &format!("{PID_NAMESPACE} sh -c '")] {
-        Host::new().run(&format!("{prefix} {lockctl} {script}'"), 0);
+        for script in [killed, awaited] {
+            Host::new().run(&format!("{prefix} {lockctl} {script}'"), 0);
+        }
     }
 }
 
@@ -73,7 +76,7 @@ fn hidden_processes_are_ended() {
     for start in [Host::start, Host::start_in_terminal] {
         for (command, code) in [
             ("--at-most 3s -- hidden", 76),
-            ("-c 'hidden & until [ -s hidden ]; do sleep 0.05; done'", 0),
+            ("--kill-leftovers -c 'hidden & until [ -s hidden ]; do sleep 0.05; done'", 0),
         ] {
             let host = Host::new();
             host.install("hidden", "#!/bin/sh\nmount -t tmpfs none /proc/$$ && exec idle hidden");
