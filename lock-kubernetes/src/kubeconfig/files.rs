@@ -42,7 +42,8 @@ pub(super) fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
         Err(KubeconfigError::Parse(error)) => parse_with_defaults(&text).ok_or_else(|| {
             // The parser's message can go on to quote the file, which holds secrets.
             let message = error.without_snippet().to_string();
-            let reason = message.split(['"', ':']).next().unwrap_or_default();
+            let reason = message.trim_start_matches("unexpected event: ");
+            let reason = reason.split(['"', ':']).next().unwrap_or_default();
             let reason = reason.split(" at line ").next().unwrap_or_default();
             let place = error
                 .location()
@@ -164,7 +165,7 @@ mod tests {
         let file = directory.path().join("config");
         for (text, expected) in [
             ("users:\n- name: u\n  user: {token: s3cret ]", "at line 3, column"),
-            ("users:\n- name: u\n  user: s3cret", "at line 3, column 9: unexpected event"),
+            ("users:\n- name: u\n  user: s3cret", "at line 3, column 9: expected mapping start"),
             ("users:\n- user: {token: s3cret}", "missing field `name`"),
             ("users:\n- name: u\n  user: {s3cret: a, s3cret: b}", "duplicate mapping key"),
             ("users:\n- name: u\n  user: {token: *s3cret}", "at line 3"),
