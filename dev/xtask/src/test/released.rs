@@ -18,15 +18,8 @@ const PROGRAMS: [&str; 5] = ["*.md", "docs", "examples", "*/examples/*", ":!dev"
 /// The upgrade steps that the release's programs need: a file, a text in it, and its replacement.
 ///
 /// Empty this list after each release.
-const UPGRADE_STEPS: [(&str, &str, &str); 3] = [
-    ("examples/backend/Cargo.toml", r#""0.1""#, r#""0.2""#),
-    (
-        "lock-postgres/examples/ledger.rs",
-        "from_secs(1)).acquire()",
-        "from_secs(1)).no_renewal().acquire()",
-    ),
-    ("lock-recipes/README.md", r#""backup"))"#, r#""backup").map(drop))"#),
-];
+const UPGRADE_STEPS: [(&str, &str, &str); 1] =
+    [("examples/backend/Cargo.toml", r#""0.2""#, r#""0.3""#)];
 
 const EXAMPLES: &str = "-p examples -p recipes -p service -p tasks";
 
