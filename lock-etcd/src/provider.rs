@@ -95,6 +95,7 @@ async fn prepare_despite_elections(store: &Store, limit: Duration) -> Result<Hea
 /// Describes the provider as far as that is possible without connecting.
 pub(crate) fn info(config: &EtcdConfig) -> ProviderInfo {
     let info = ProviderInfo::new("etcd")
+        .with_lasting_places()
         .with_fencing(true)
         .with_metadata(true)
         .with_server_clock(true)

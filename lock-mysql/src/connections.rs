@@ -1,6 +1,7 @@
 //! Provides a connection for each request, and replaces connections that can no longer be trusted.
 
 mod checkout;
+mod waiters;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -9,8 +10,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use lock_core::__private::locked;
 use lock_core::__transport::{
-    Health, NOTICE_CLOSURE, Probes, SessionSlot, Sessions, Silence, lasting, open_patiently,
-    renewing_since,
+    Health, NOTICE_CLOSURE, Probes, SessionSlot, Sessions, Silence, is_queueing, lasting,
+    open_patiently, renewing_since,
 };
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
@@ -19,6 +20,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::checkout::{Age, Checkout};
+use self::waiters::Waiters;
 use crate::config::{MysqlConfig, Source};
 use crate::dial::Dialer;
 use crate::error::is_full;
@@ -46,6 +48,15 @@ const MAX_LATENCY_TO_PREPARE: Duration = Duration::from_millis(250);
 /// How long an abandoned request may take to finish. It can need two round trips.
 const MAX_ABANDONED: Duration = Silence::LONGEST_RESPONSE.saturating_mul(2);
 
+/// The row that a request concerns.
+#[derive(Clone, Copy)]
+pub(crate) enum Row<'a> {
+    Read(&'a str),
+    Written(&'a str),
+    /// It concerns no row, or several.
+    Any,
+}
+
 /// A client's connections to one server.
 pub(crate) struct Connections {
     config: MysqlConfig,
@@ -56,6 +67,7 @@ pub(crate) struct Connections {
     sessions: Arc<Sessions>,
     dedicated_in_use: AtomicUsize,
     renewals: Renewals<Checkout>,
+    waiters: Arc<Waiters>,
     state: Mutex<State>,
     silence: Silence,
     probes: Probes,
@@ -90,6 +102,7 @@ impl Connections {
             sessions: Sessions::new(config.connections),
             dedicated_in_use: AtomicUsize::new(0),
             renewals: Renewals::new(),
+            waiters: Arc::default(),
             state: Mutex::default(),
             silence: Silence::default(),
             probes: Probes::default(),
@@ -117,10 +130,10 @@ impl Connections {
 
     /// Runs one statement in autocommit mode.
     pub(crate) async fn execute(self: &Arc<Self>, statement: Statement) -> Result<Response> {
-        self.run(None, |session| Box::pin(session.execute(statement))).await
+        self.run(Row::Any, |session| Box::pin(session.execute(statement))).await
     }
 
-    /// Runs `work` on a session. `row` names the row that it writes, if there is exactly one.
+    /// Runs `work` on a session.
     ///
     /// # Cancel safety
     ///
@@ -128,9 +141,17 @@ impl Connections {
     /// Closing the connection would not stop the server, but would lose track of the session.
     pub(crate) async fn run<T: Send + 'static>(
         self: &Arc<Self>,
-        row: Option<&str>,
+        row: Row<'_>,
         work: impl FnOnce(&mut Session) -> BoxFuture<'_, mysql_async::Result<T>> + Send + 'static,
     ) -> Result<T> {
+        let turn = match row {
+            Row::Read(name) | Row::Written(name) if is_queueing() => {
+                Some(self.waiters.take_turn(name).await)
+            }
+            _ => None,
+        };
+
+        let row = if let Row::Written(name) = row { Some(name) } else { None };
         let since = renewing_since();
         let mut checkout = tokio::select! {
             biased;
@@ -138,7 +159,11 @@ impl Connections {
             Some(passed) = async { self.renewals.wait(since?, row).await } => passed,
         };
         checkout.is_renewing = since.is_some();
-        self.finish_even_if_dropped(Box::pin(checkout.run(work))).await
+        let running = Box::pin(async move {
+            let _turn = turn;
+            checkout.run(work).await
+        });
+        self.finish_even_if_dropped(running).await
     }
 
     /// Finds a connection that no older renewal is waiting for.

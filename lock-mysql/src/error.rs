@@ -36,8 +36,14 @@ pub(crate) fn is_duplicate(error: &mysql_async::Error) -> bool {
     code(error) == Some(1062)
 }
 
+/// Returns `true` if a lock was not granted in time, which for `NOWAIT` means at once.
 pub(crate) fn is_lock_timeout(error: &mysql_async::Error) -> bool {
-    code(error) == Some(1205)
+    matches!(code(error), Some(1205 | 3572))
+}
+
+/// Returns `true` if the server cannot parse a statement, or does not support a part of it.
+pub(crate) fn is_unknown_syntax(error: &mysql_async::Error) -> bool {
+    matches!(code(error), Some(1064 | 1235))
 }
 
 /// Returns `true` if the server has reached `max_prepared_stmt_count`, which all its clients share.
@@ -289,7 +295,7 @@ fn classify(error: &ServerError) -> Option<(ErrorKind, &'static str)> {
             Unavailable,
             "too many connections; check `max_connections` and the user's resource limits",
         ),
-        1205 => (
+        1205 | 3572 => (
             Unavailable,
             "timed out waiting for a row or table; an open transaction, a schema change or a \
              backup has locked it",

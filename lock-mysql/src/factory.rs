@@ -6,6 +6,7 @@ use lock_register::RegisterFactory;
 use crate::config::MysqlConfig;
 use crate::identity::info;
 use crate::provider::MysqlProvider;
+use crate::register::limits;
 
 /// Returns the factory to register with a
 /// [`ProviderRegistry`](lock_core::registry::ProviderRegistry).
@@ -32,6 +33,7 @@ pub fn factory() -> impl ProviderFactory {
             ("mysql+mysqldb", "mysql"),
         ])
         .lazy(|config| info(config, config.server()))
+        .with_limits(limits())
         .with_queue_if(|config| config.queue)
         .with_listing()
         .with_values()

@@ -9,6 +9,7 @@ mod examine;
 mod factory;
 mod fence;
 mod identity;
+mod nowait;
 mod provider;
 mod register;
 mod renewals;

@@ -10,7 +10,7 @@ use lock_register::RegisterProvider;
 use tokio::time::timeout;
 
 use crate::config::MysqlConfig;
-use crate::connections::Connections;
+use crate::connections::{Connections, Row};
 use crate::error::{is_lock_timeout, is_table_inaccessible, translate};
 use crate::identity::{info, store_id};
 use crate::register::Table;
@@ -120,7 +120,7 @@ async fn run_when_unlocked(
 ) -> Result<mysql_async::Result<()>> {
     loop {
         let statement = Statement::new(sql.to_owned(), vec![]);
-        let attempt = connections.run(None, |session| {
+        let attempt = connections.run(Row::Any, |session| {
             Box::pin(async {
                 match session.execute(statement).await {
                     Err(error) if is_lock_timeout(&error) => Ok(None),

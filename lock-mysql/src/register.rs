@@ -8,14 +8,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use lock_core::__private::incomplete_batch;
 use lock_core::backend::{Effect, Examine};
-use lock_core::{Error, Result};
+use lock_core::{Error, ErrorKind, Result};
 use lock_register::{
     Batches, Change, Coalesce, Found, Limits, Listed, NewRecord, Records, Register, Replacement,
     Scanned, Sweep, Time, VALUE_SUFFIX, Write,
 };
 
-use crate::connections::Connections;
+use crate::connections::{Connections, Row};
 use crate::error::{UNEXPECTED_COLUMNS, is_conflict, is_duplicate, is_lock_timeout};
+use crate::nowait::Nowait;
 use crate::session::TIMEOUT_SECONDS;
 use crate::statement::{Parameter, Response, Statement, select_if_writable};
 
@@ -26,13 +27,18 @@ const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 /// The number of records in one page of a listing.
 const PAGE_SIZE: usize = 1000;
 
+pub(crate) fn limits() -> Limits {
+    Limits::default().with_cheap_requests()
+}
+
 pub(crate) struct Table {
     pub(crate) connections: Arc<Connections>,
+    nowait: Arc<Nowait>,
 }
 
 impl Table {
     pub(crate) fn new(connections: Arc<Connections>) -> Self {
-        Self { connections }
+        Self { connections, nowait: Arc::default() }
     }
 
     async fn select(&self, statement: Statement) -> Result<Snapshot> {
@@ -68,7 +74,7 @@ impl Table {
 
     /// Runs a statement for many rows. Trouble with one row leaves all of them to single requests.
     async fn execute_for_batch(&self, statement: Statement) -> Result<Response> {
-        let running = self.connections.run(None, move |session| {
+        let running = self.connections.run(Row::Any, move |session| {
             Box::pin(async move {
                 match session.execute(statement).await {
                     Err(error) if is_duplicate(&error) => Ok(Some(Response::default())),
@@ -82,7 +88,7 @@ impl Table {
     }
 
     /// Runs a conditional write, and returns `true` if it changed `count` rows.
-    async fn write(&self, row: Option<&str>, statement: Statement, count: usize) -> Result<bool> {
+    async fn write(&self, row: Row<'_>, statement: Statement, count: usize) -> Result<bool> {
         let writing = self.connections.run(row, move |session| {
             Box::pin(async move { has_changed(session.execute(statement).await, count) })
         });
@@ -100,11 +106,11 @@ struct Snapshot {
 
 impl Snapshot {
     fn decode(response: Response) -> Result<Self> {
-        type Row = (u64, Option<Vec<u8>>, Option<u64>, Option<Vec<u8>>);
+        type Columns = (u64, Option<Vec<u8>>, Option<u64>, Option<Vec<u8>>);
         let mut rows = BTreeMap::new();
         let mut now = 0;
         let mut unlocked = Vec::new();
-        for (time, name, version, record) in response.decode::<Row>()? {
+        for (time, name, version, record) in response.decode::<Columns>()? {
             now = now.max(time);
             match (name, version) {
                 (Some(name), Some(version)) => drop(rows.insert(name, (version, record))),
@@ -197,11 +203,30 @@ impl Register for Table {
     type Version = u64;
 
     async fn read(&self, name: &str) -> Result<Found<u64>> {
-        decode_one(self.connections.execute(select_one(name)).await?)
+        let select = select_one(name);
+        let reading =
+            self.connections.run(Row::Read(name), |session| Box::pin(session.execute(select)));
+        decode_one(reading.await?)
     }
 
     async fn swap(&self, name: &str, expected: Option<&u64>, new: Write<'_>) -> Result<bool> {
-        self.write(Some(name), swap_statement(name, expected.copied(), new), 1).await
+        let write = swap_statement(name, expected.copied(), new);
+        if new.may_wait || self.nowait.is_unsupported() {
+            return self.write(Row::Written(name), write, 1).await;
+        }
+
+        let lock = "SELECT 1 FROM lock_records WHERE name = ? FOR UPDATE NOWAIT";
+        let lock = Statement::new(lock, vec![name.into()]);
+        let nowait = Arc::clone(&self.nowait);
+        let swapping = self.connections.run(Row::Written(name), move |session| {
+            Box::pin(async move {
+                match session.transact(&lock, &write).await {
+                    Err(error) if nowait.is_refusal(&error) => Ok(None),
+                    outcome => has_changed(outcome, 1).map(Some),
+                }
+            })
+        });
+        swapping.await?.ok_or_else(|| Error::new(ErrorKind::Contended, "the row is locked"))
     }
 
     /// Takes two requests, like `update`, and holds the row lock for one round trip between them.
@@ -211,14 +236,17 @@ impl Register for Table {
             return self.update(name, change).await;
         }
 
-        let row = Some(name);
+        let row = Row::Written(name);
         let name = name.to_owned();
+        let nowait = Arc::clone(&self.nowait);
+        let waits = change.may_wait() || nowait.is_unsupported();
         let updating = self.connections.run(row, move |session| {
             Box::pin(async move {
                 let mut select = select_one(&name);
-                select.sql += " FOR UPDATE";
+                select.sql += if waits { " FOR UPDATE" } else { " FOR UPDATE NOWAIT" };
                 let response = match session.begin(&select).await {
                     Err(error) if is_conflict(&error) => return Ok(Ok(false)),
+                    Err(error) if !waits && nowait.is_refusal(&error) => return Ok(Ok(false)),
                     outcome => outcome?,
                 };
 
@@ -251,7 +279,7 @@ impl Register for Table {
     // has to find that out with a read.
 
     fn limits(&self) -> Limits {
-        Limits::default().with_record_locks(true)
+        limits()
     }
 
     fn as_records(&self) -> Option<&dyn Records> {
@@ -385,7 +413,7 @@ impl Sweep<u64> for Table {
         let parameters = records
             .iter()
             .flat_map(|(name, version)| [name.as_str().into(), Parameter::Unsigned(*version)]);
-        self.write(None, Statement::checked_write(sql, parameters.collect()), records.len())
+        self.write(Row::Any, Statement::checked_write(sql, parameters.collect()), records.len())
             .await
             .map(drop)
     }

@@ -27,6 +27,9 @@ const STALL_TIMEOUTS: [&str; 3] = ["wait_timeout", "net_read_timeout", "net_writ
 /// The value of all these timeouts, which is the smallest that both servers accept.
 pub(crate) const TIMEOUT_SECONDS: u32 = 1;
 
+/// Spelled out because `completion_type` can change what a plain `COMMIT` does.
+const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
+
 /// An open connection.
 pub(crate) struct Session {
     connection: Conn,
@@ -176,9 +179,20 @@ impl Session {
         last: Option<&Statement>,
     ) -> mysql_async::Result<Response> {
         let after = restore(&self.transaction_timeouts());
-        // Spelled out because `completion_type` can change what a plain `COMMIT` does.
-        let commit = ["COMMIT AND NO CHAIN NO RELEASE"];
-        let response = self.script(&[], last, &commit, Some(&after)).await;
+        let response = self.script(&[], last, &[COMMIT], Some(&after)).await;
+        self.recover(response, &after).await
+    }
+
+    /// Runs a whole transaction in one request, and returns the response to its last statement.
+    pub(crate) async fn transact(
+        &mut self,
+        first: &Statement,
+        last: &Statement,
+    ) -> mysql_async::Result<Response> {
+        let before = shorten(&self.transaction_timeouts());
+        let after = restore(&self.transaction_timeouts());
+        let begin = [&before, "START TRANSACTION", &first.to_text()];
+        let response = self.script(&begin, Some(last), &[COMMIT], Some(&after)).await;
         self.recover(response, &after).await
     }
 

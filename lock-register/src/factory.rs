@@ -9,7 +9,7 @@ use lock_core::backend::{ProviderFactory, ProviderInfo, ProviderUrl};
 use lock_core::{Capabilities, Capability, LockProvider, Result};
 
 use crate::contract::limits::Limits;
-use crate::provider::describe;
+use crate::provider::{describe, describe_queue};
 
 type Connecting = Pin<Box<dyn Future<Output = Result<Arc<dyn LockProvider>>> + Send>>;
 
@@ -145,10 +145,13 @@ impl<C: 'static> ProviderFactory for RegisterFactory<C> {
         let Some(info) = self.info else { return Ok(None) };
         let config = (self.parse)(url)?;
         let (info, common) = describe(info(&config), self.limits);
-        let queue = (self.has_queue)(&config).then_some([Capability::Hints, Capability::Queue]);
+        let (info, queue) = match (self.has_queue)(&config) {
+            true => describe_queue(info, self.limits),
+            false => (info, Capabilities::default()),
+        };
         let list = (self.can_list)(&config).then_some(Capability::List);
         let values = self.has_values.then_some(Capability::Values);
-        let optional = queue.into_iter().flatten().chain(list).chain(values);
+        let optional = queue.iter().chain(list).chain(values);
         Ok(Some((info, common.iter().chain(optional).collect())))
     }
 

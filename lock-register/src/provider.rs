@@ -120,6 +120,7 @@ impl<R: Register> RegisterProvider<R> {
     #[must_use]
     pub fn with_queue(mut self) -> Self {
         self.has_queue = true;
+        self.info = describe_queue(self.info, self.register.limits()).0;
         self
     }
 
@@ -204,10 +205,18 @@ pub fn describe(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabiliti
         .with_server_clock(true)
         .with_shared_locks(true)
         .with_semaphores(true)
-        .with_hand_overs_for_tickets_only()
+        .with_hand_overs_for_tickets_only(true)
         .with_max_holders(limits.holders());
     let traits = [Capability::FencingFloor, Capability::Inspect, Capability::Revoke];
     (info, traits.into_iter().collect())
+}
+
+/// Adds the queue to what [`describe`] has returned, and lists the capabilities that come with it.
+pub(crate) fn describe_queue(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabilities) {
+    let hands_over = limits.has_cheap_requests();
+    let info = info.with_lasting_places().with_hand_overs_for_tickets_only(!hands_over);
+    let hand_over = hands_over.then_some(Capability::HandOver);
+    (info, [Capability::Hints, Capability::Queue].into_iter().chain(hand_over).collect())
 }
 
 impl<R: Register> LockProvider for RegisterProvider<R> {

@@ -6,6 +6,7 @@ use lock_register::RegisterFactory;
 
 use crate::host::require_supported_system;
 use crate::provider::{SqliteProvider, info, store_name};
+use crate::register::limits;
 
 /// Returns the factory to register with a
 /// [`ProviderRegistry`](lock_core::registry::ProviderRegistry).
@@ -29,6 +30,7 @@ pub fn factory() -> impl ProviderFactory {
     RegisterFactory::new(&["sqlite"], parse, open)
         .with_aliases(&[("sqlite3", "sqlite")])
         .lazy(|config| info().with_store_alias(store_name(config.path.as_ref())))
+        .with_limits(limits())
         .with_queue_if(|config| config.queue)
         .with_listing()
         .with_values()

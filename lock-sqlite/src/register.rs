@@ -51,6 +51,10 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Fenced values are always flushed, because losing a write would bring back the previous value.
 const FLUSH_ABOVE: Duration = Duration::from_secs(120);
 
+pub(crate) fn limits() -> Limits {
+    Limits::default().with_cheap_requests()
+}
+
 /// The database file.
 #[derive(Debug)]
 pub(crate) struct File {
@@ -183,7 +187,7 @@ impl Register for File {
     }
 
     fn limits(&self) -> Limits {
-        Limits::default().with_record_locks(true)
+        limits()
     }
 
     fn as_records(&self) -> Option<&dyn Records> {

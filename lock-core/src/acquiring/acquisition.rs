@@ -93,7 +93,9 @@ impl Acquisition {
             }
         };
         let outcome = match outcome {
-            Err(error) if error.is_timed_out() => Err(Box::pin(self.explain_timeout(error)).await),
+            Err(error) if error.is_held_by_another() && !self.ends_watch(&error) => {
+                Err(Box::pin(self.give_up(error)).await)
+            }
             outcome => outcome,
         };
 
@@ -110,6 +112,35 @@ impl Acquisition {
         self.end(); // an acquisition ends before its hold begins
         hold.begin();
         Ok(hold)
+    }
+
+    /// Ends a wait for a key that has stayed held, within the grace period (guarantee W1).
+    ///
+    /// If its place in the store's queue would outlast the process, it leaves before it returns.
+    /// The caller may be about to exit, and a dead writer's place keeps new readers out.
+    async fn give_up(&mut self, mut error: Error) -> Error {
+        let engine = Arc::clone(&self.bound.engine);
+        let grace_ends = self.timing.end_of_grace(&engine.latency);
+        // A retry strategy can be exhausted long before the deadline.
+        let grace_ends = grace_ends.min(self.now().after(engine.latency.grace()));
+
+        let departs = self.undo_state.in_store && engine.provider.info().has_lasting_places;
+        if departs {
+            self.outcome = AcquireOutcome::NotAcquired(error.kind());
+            self.end(); // the undo's events must follow the end event
+            self.undo();
+        }
+        if error.is_timed_out() {
+            error = self.explain_timeout(error).await;
+        }
+        if departs {
+            tokio::select! {
+                biased;
+                () = engine.own.wait_for_undos(self.bound.key()) => {}
+                () = engine.clock.sleep_until(grace_ends) => {}
+            }
+        }
+        error
     }
 
     /// Alternates attempts and waits until the key is granted or the acquisition fails.

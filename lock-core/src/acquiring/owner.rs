@@ -37,14 +37,14 @@ impl Acquisition {
         self.bound.rebind(fresh);
         self.owner_since = self.now();
         self.listener = Listener::default();
-        self.undo_state = UndoState::default();
         Ok(())
     }
 
     /// Undoes, in the background, whatever this owner may have left in the store.
     pub(super) fn undo(&mut self) {
         let handed = self.waiter.take().is_some_and(Waiter::leave);
-        let UndoState { in_flight, stray, in_store, granted } = self.undo_state;
+        let UndoState { in_flight, stray, in_store, granted } =
+            std::mem::take(&mut self.undo_state);
         let uncertain = in_flight || stray || handed;
         if !granted && (uncertain || in_store) {
             self.bound.undo(Undo { may_be_queued: in_store, is_reported: uncertain });

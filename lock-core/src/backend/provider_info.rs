@@ -40,6 +40,7 @@ pub struct ProviderInfo {
     process_local: bool,
     resending: bool,
     tickets_only: bool,
+    pub(crate) has_lasting_places: bool,
     ttls: RangeInclusive<Ttl>,
     ttl_granularity: Duration,
     expiry_delay: Duration,
@@ -67,6 +68,7 @@ impl ProviderInfo {
             process_local: false,
             resending: false,
             tickets_only: false,
+            has_lasting_places: false,
             ttls: Ttl::MIN..=Ttl::MAX,
             ttl_granularity: Duration::ZERO,
             expiry_delay: Duration::ZERO,
@@ -237,13 +239,13 @@ impl ProviderInfo {
     /// Reserves [`HandOver`](super::HandOver) for tickets: a release never hands the key to a local
     /// waiter, and the provider does not report the capability.
     ///
-    /// The stores built on `lock-register` (MySQL, SQLite, Kubernetes, DynamoDB and the object
-    /// stores) need this. They implement the trait only because a ticket has to change owners in
-    /// one write, and their hand-over goes ahead of the waiters in the record's queue.
+    /// The stores built on `lock-register` need this, except for MySQL and SQLite with their queue.
+    /// They implement the trait because a ticket has to change owners in one write, but a stream
+    /// of hand-overs could keep other clients from ever joining the queue.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_hand_overs_for_tickets_only(mut self) -> Self {
-        self.tickets_only = true;
+    pub fn with_hand_overs_for_tickets_only(mut self, tickets_only: bool) -> Self {
+        self.tickets_only = tickets_only;
         self
     }
 
@@ -252,6 +254,17 @@ impl ProviderInfo {
     #[doc(hidden)]
     pub fn hands_over_tickets_only(&self) -> bool {
         self.tickets_only
+    }
+
+    /// Declares that a waiter's place in the queue outlasts its process, so that a wait that gives
+    /// up should not return before it has left.
+    ///
+    /// `lock-register` and etcd need this, because they cannot tell that a connection has closed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_lasting_places(mut self) -> Self {
+        self.has_lasting_places = true;
+        self
     }
 
     /// Returns `true` if the driver may send a request more than once.

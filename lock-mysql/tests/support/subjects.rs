@@ -99,7 +99,8 @@ impl Database {
 pub(crate) async fn subject(queue: bool) -> Subject {
     let db = Database::create(queue);
     let next = Database::create(queue);
-    let queueing = [Capability::Hints, Capability::Queue].into_iter().filter(|_| queue);
+    let queueing =
+        [Capability::HandOver, Capability::Hints, Capability::Queue].into_iter().filter(|_| queue);
     let [cutting, denying, losing, ending, planting, showing, counting] =
         std::array::from_fn(|_| Arc::clone(&db));
     Subject::new(db.provider().await)

@@ -18,6 +18,7 @@ pub struct Limits {
     holders: Limit,
     name: usize,
     has_record_locks: bool,
+    has_cheap_requests: bool,
 }
 
 impl Default for Limits {
@@ -29,6 +30,7 @@ impl Default for Limits {
             holders: Limit::new(200).unwrap_or(Limit::MAX),
             name: 250,
             has_record_locks: false,
+            has_cheap_requests: false,
         }
     }
 }
@@ -74,6 +76,23 @@ impl Limits {
 
     pub(crate) fn has_record_locks(&self) -> bool {
         self.has_record_locks
+    }
+
+    /// Declares that the store has record locks and large records, and that its requests are fast
+    /// and not billed. This is not public API.
+    ///
+    /// MySQL and SQLite set it. Their readers and permits then share writes. With the queue, their
+    /// holders hand the key to local waiters, and their waiters poll at the pace of the queue and
+    /// have places that expire sooner.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_cheap_requests(mut self) -> Self {
+        self.has_cheap_requests = true;
+        self.with_record_locks(true)
+    }
+
+    pub(crate) fn has_cheap_requests(&self) -> bool {
+        self.has_cheap_requests
     }
 
     /// Returns the maximum size of a record, in bytes.

@@ -341,12 +341,16 @@ pub struct Write<'a> {
     /// Who holds the key after this write, for a store with [`ForeignLocks`]. `None` if nobody does,
     /// if another library does, or if the record is a fenced value.
     pub holder: Option<HolderSummary>,
+    /// Whether [`Register::swap`] should wait if the record is locked, rather than fail at once
+    /// with `ErrorKind::Contended`. Like [`Change::may_wait`], this is not public API.
+    #[doc(hidden)]
+    pub may_wait: bool,
 }
 
 impl<'a> Write<'a> {
     /// Creates a write, for testing a register.
     pub fn new(record: &'a [u8], nonce: u64, keep: Duration) -> Self {
-        Self { record, nonce, keep, holder: None }
+        Self { record, nonce, keep, holder: None, may_wait: true }
     }
 
     /// Returns how long the record stays in use: until its leases and tombstones have expired, and
@@ -362,7 +366,7 @@ impl<'a> Write<'a> {
 impl Debug for Write<'_> {
     /// Omits the record, which contains owner tokens.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { record, nonce, keep, holder } = self;
+        let Self { record, nonce, keep, holder, .. } = self;
         let size = record.len();
         f.debug_struct("Write")
             .field("size", &size)
@@ -374,12 +378,28 @@ impl Debug for Write<'_> {
 }
 
 /// The modification that [`Register::update`] applies to a record.
-pub struct Change<V>(Box<dyn FnOnce(Found<V>) -> Option<NewRecord> + Send>);
+pub struct Change<V> {
+    change: Box<dyn FnOnce(Found<V>) -> Option<NewRecord> + Send>,
+    may_wait: bool,
+}
 
 impl<V> Change<V> {
     /// Creates a change from a function that returns the new record, or `None` to write nothing.
     pub fn new(change: impl FnOnce(Found<V>) -> Option<NewRecord> + Send + 'static) -> Self {
-        Self(Box::new(change))
+        Self { change: Box::new(change), may_wait: true }
+    }
+
+    pub(crate) fn without_waiting(self) -> Self {
+        Self { may_wait: false, ..self }
+    }
+
+    /// Returns whether [`Register::update_exclusive`] should wait if the record is locked, rather
+    /// than return `false` at once. This is not public API.
+    ///
+    /// MySQL needs it to keep a crowd of waiters from lining up in the server, ahead of the holder.
+    #[doc(hidden)]
+    pub fn may_wait(&self) -> bool {
+        self.may_wait
     }
 }
 
@@ -387,7 +407,7 @@ impl<V: Clone> Change<V> {
     /// Applies the change. Returns the version that was found, and the record to write, if any.
     pub fn apply(self, found: Found<V>) -> (Option<V>, Option<NewRecord>) {
         let version = found.record.as_ref().map(|(version, _)| version.clone());
-        (version, self.0(found))
+        (version, (self.change)(found))
     }
 }
 
@@ -404,12 +424,17 @@ pub struct NewRecord {
     nonce: u64,
     keep: Duration,
     holder: Option<HolderSummary>,
+    may_wait: bool,
 }
 
 impl NewRecord {
     /// Creates a record from the fields of a [`Write`].
     pub fn new(record: Vec<u8>, nonce: u64, keep: Duration) -> Self {
-        Self { record, nonce, keep, holder: None }
+        Self { record, nonce, keep, holder: None, may_wait: true }
+    }
+
+    pub(crate) fn without_waiting(self) -> Self {
+        Self { may_wait: false, ..self }
     }
 
     pub(crate) fn with_holder(self, holder: Option<HolderSummary>) -> Self {
@@ -418,7 +443,8 @@ impl NewRecord {
 
     /// Borrows the record for [`Register::swap`].
     pub fn as_write(&self) -> Write<'_> {
-        Write { holder: self.holder, ..Write::new(&self.record, self.nonce, self.keep) }
+        let Self { ref record, nonce, keep, holder, may_wait } = *self;
+        Write { record, nonce, keep, holder, may_wait }
     }
 }
 

@@ -15,7 +15,7 @@ mod steps;
 
 use std::time::Duration;
 
-use lock_core::backend::{Claim, Limit, Mode, Signal, Ttl};
+use lock_core::backend::{Claim, Mode, Signal, Ttl};
 use lock_core::{LockKey, OwnerToken};
 use stateright::{Model, Property};
 
@@ -189,7 +189,7 @@ impl World {
         let time = Time::of_day(Duration::ZERO).with_lease_clock(Duration::ZERO, "");
         let ticket = self.ticket();
         let mut record = Record::new(ticket.key(), &time);
-        record.attempt(&ticket, Request::default(), Limit::MAX, &time).unwrap();
+        record.attempt(&ticket, Request::default(), steps::limits(), &time).unwrap();
         record
     }
 

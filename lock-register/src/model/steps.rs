@@ -11,7 +11,6 @@ use super::{
 use crate::ops::pending::{Next, PendingWrite, Swap};
 use crate::record::Record;
 use crate::record::transition::{Request, Step};
-use crate::record::wait_queue::Joiner;
 
 impl World {
     pub(super) fn read(&self, state: &mut State, number: usize) {
@@ -63,9 +62,11 @@ impl World {
             if jumps_queue {
                 record.queue = Default::default();
             }
-            let request = Request { floor: 0, queues_as: self.queues.then(|| joiner(number)) };
-            let Step { result, writes } =
-                record.attempt(&claim, request, Limit::MAX, &time).unwrap();
+            let request = Request {
+                floor: 0,
+                queues_as: self.queues.then(|| u32::try_from(number).unwrap()),
+            };
+            let Step { result, writes } = record.attempt(&claim, request, limits(), &time).unwrap();
             if jumps_queue {
                 record.queue = queue;
             }
@@ -225,11 +226,8 @@ fn send(state: &mut State, mut flight: Flight) {
     state.flights.push(flight);
 }
 
-fn joiner(client: usize) -> Joiner {
-    Joiner {
-        client: u32::try_from(client).unwrap(),
-        limits: crate::Limits::default().with_record_locks(true),
-    }
+pub(super) fn limits() -> crate::Limits {
+    crate::Limits::default().with_holders(Limit::MAX).with_record_locks(true)
 }
 
 /// Returns whether a write grants the key to an owner while an earlier waiter stays in the queue.

@@ -181,7 +181,7 @@ fn transition<R: Register>(
     let max_holders = register.limits().holders();
     match operation {
         BatchOperation::Acquire(claim) => {
-            match record.attempt(claim, Request::default(), max_holders, time).ok()? {
+            match record.attempt(claim, Request::default(), register.limits(), time).ok()? {
                 Step { result: Attempt::Granted(grant), .. } => Some(BatchResponse::Granted(grant)),
                 Step { result: Attempt::Held(busy), writes: false } => {
                     Some(BatchResponse::Held(busy))

@@ -1,73 +1,125 @@
-//! Combines the renewals that are waiting for one key into a single write.
+//! Combines the operations of one kind that are waiting for a key into a single write.
 //!
-//! All holders of a key share its record, so renewing them one by one takes two round trips each,
-//! and every write can cost another process a race. Instead, the first renewal to arrive leads a
-//! group that others join while it waits for its turn.
+//! All holders of a key share its record, so serving them one by one takes two round trips each,
+//! and every write can cost another process a race. Instead, the first operation to arrive leads a
+//! group that others join while it waits for its turn. If the leader is cancelled or stalls, the
+//! others form a new group.
 
+use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lock_core::__private::locked;
 use lock_core::Result;
-use lock_core::backend::{Claim, Renewal, Ttl};
+use lock_core::backend::{Claim, Effect};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::contract::register::Register;
 use crate::contract::time::Time;
+use crate::ops::lock::RegisterLock;
+use crate::ops::race::Priority;
 use crate::record::Record;
 use crate::record::transition::Step;
 
-/// Holds the group that renewals of a key can currently join.
-#[derive(Debug, Default)]
-pub(crate) struct Combiner(Mutex<Option<Group>>);
+impl<R: Register> RegisterLock<R> {
+    /// Like [`step`](Self::step), but shares the turn and the write with the others in `combiner`.
+    ///
+    /// The transition is also told whether an earlier leader may have written it, or still may.
+    pub(crate) async fn step_together<T: Clone + Send + 'static>(
+        &self,
+        combiner: &Combiner<T>,
+        priority: Priority,
+        stall_timeout: impl Fn() -> Duration,
+        step: impl Fn(&Claim, &mut Record, &Time, bool) -> Result<Step<T>> + Clone + Send + 'static,
+    ) -> Result<T> {
+        let mut is_retry = false;
+        loop {
+            let stall_timeout = stall_timeout();
+            let claim = self.claim.clone();
+            let step = step.clone();
+            let member = combiner.join(move |record, time| step(&claim, record, time, is_retry));
+            if member.is_leader {
+                let _turn = self.queues.of(priority).wait(stall_timeout).await;
+                let group = member.close();
+                let all = move |_: &_, record: &mut _, time: &_| Ok(group.apply(record, time));
+                member.deliver(&self.apply(priority, None, all).await);
+            }
 
-/// Renewals that share a write.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Group(Arc<Mutex<Vec<Member>>>);
-
-#[derive(Debug)]
-struct Member {
-    claim: Claim,
-    ttl: Ttl,
-    reply: oneshot::Sender<Result<Renewal>>,
+            // The leader needs time both to get its turn and to write.
+            match member.result(2 * stall_timeout).await {
+                Some(Err(error)) if is_retry => return Err(error.with_effect(Effect::Unknown)),
+                Some(result) => return result,
+                None => is_retry = true,
+            }
+        }
+    }
 }
 
-/// A renewal's place in a group. If the leader's is dropped, the other members try again.
-pub(crate) struct Membership<'a> {
-    combiner: &'a Combiner,
-    group: Group,
+/// Holds the group that operations can currently join.
+pub(crate) struct Combiner<T>(Mutex<Option<Group<T>>>);
+
+/// Operations that share a write.
+#[derive(Clone)]
+struct Group<T>(Arc<Mutex<Vec<Member<T>>>>);
+
+type Transition<T> = dyn Fn(&mut Record, &Time) -> Result<Step<T>> + Send;
+
+struct Member<T> {
+    transition: Box<Transition<T>>,
+    reply: oneshot::Sender<Result<T>>,
+}
+
+/// An operation's place in a group. If the leader's is dropped, the other members try again.
+struct Membership<'a, T: Clone> {
+    combiner: &'a Combiner<T>,
+    group: Group<T>,
     is_leader: bool,
-    reply: oneshot::Receiver<Result<Renewal>>,
+    reply: oneshot::Receiver<Result<T>>,
 }
 
-impl Combiner {
+impl<T: Clone> Combiner<T> {
     /// Joins the open group, or starts one as its leader.
-    pub(crate) fn join(&self, claim: Claim, ttl: Ttl) -> Membership<'_> {
+    fn join(
+        &self,
+        transition: impl Fn(&mut Record, &Time) -> Result<Step<T>> + Send + 'static,
+    ) -> Membership<'_, T> {
         let (sender, reply) = oneshot::channel();
         let mut open = locked(&self.0);
         let is_leader = open.is_none();
-        let group = open.get_or_insert_default().clone();
-        locked(&group.0).push(Member { claim, ttl, reply: sender });
+        let group = open.get_or_insert_with(|| Group(Arc::default())).clone();
+        locked(&group.0).push(Member { transition: Box::new(transition), reply: sender });
         Membership { combiner: self, group, is_leader, reply }
     }
 }
 
-impl Membership<'_> {
-    pub(crate) fn is_leader(&self) -> bool {
-        self.is_leader
+impl<T> Default for Combiner<T> {
+    fn default() -> Self {
+        Self(Mutex::new(None))
     }
+}
 
-    /// Stops others from joining. This must precede the read, since a renewal counts from its call.
-    pub(crate) fn close(&self) -> Group {
+impl<T> fmt::Debug for Combiner<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Combiner")
+    }
+}
+
+impl<T: Clone> Membership<'_, T> {
+    /// Stops others from joining. This must precede the read, since a lease counts from its call.
+    fn close(&self) -> Group<T> {
         locked(&self.combiner.0).take_if(|open| Arc::ptr_eq(&open.0, &self.group.0));
         self.group.clone()
     }
 
-    /// Hands each member its result from [`Group::renew`].
-    pub(crate) fn deliver(&self, results: &Result<Vec<Option<Renewal>>>) {
+    /// Hands each member its result from [`Group::apply`].
+    fn deliver(&self, results: &Result<Vec<Option<Result<T>>>>) {
         for (index, member) in locked(&self.group.0).drain(..).enumerate() {
-            let result = results.as_ref().map(|all| all.get(index).cloned().flatten());
-            if let Some(result) = result.map_err(Clone::clone).transpose() {
+            let result = match results {
+                Ok(all) => all.get(index).cloned().flatten(),
+                Err(error) => Some(Err(error.clone())),
+            };
+            if let Some(result) = result {
                 let _ = member.reply.send(result); // fails only if the member has left
             }
         }
@@ -75,7 +127,7 @@ impl Membership<'_> {
 
     /// Waits for the result. Returns `None` if the leader was cancelled or takes too long, as it
     /// does when its request hangs or its task is not polled.
-    pub(crate) async fn result(mut self, limit: Duration) -> Option<Result<Renewal>> {
+    async fn result(mut self, limit: Duration) -> Option<Result<T>> {
         let result = timeout(limit, &mut self.reply).await.ok().and_then(|reply| reply.ok());
         if result.is_none() {
             self.close();
@@ -84,7 +136,7 @@ impl Membership<'_> {
     }
 }
 
-impl Drop for Membership<'_> {
+impl<T: Clone> Drop for Membership<'_, T> {
     fn drop(&mut self) {
         if self.is_leader {
             locked(&self.close().0).clear();
@@ -92,20 +144,21 @@ impl Drop for Membership<'_> {
     }
 }
 
-impl Group {
-    /// Renews each member's lease, in the order in which they joined.
+impl<T> Group<T> {
+    /// Applies each member's transition, in the order in which they joined.
     ///
-    /// Members that have left are skipped, because their holders may since have set another TTL.
-    pub(crate) fn renew(&self, record: &mut Record, time: &Time) -> Step<Vec<Option<Renewal>>> {
+    /// Members that have left are skipped, because their owners may since have set another TTL, or
+    /// given up.
+    fn apply(&self, record: &mut Record, time: &Time) -> Step<Vec<Option<Result<T>>>> {
         let mut writes = false;
-        let renew = |member: &Member| {
+        let apply = |member: &Member<T>| {
             (!member.reply.is_closed()).then(|| {
-                let step = record.renew(&member.claim, member.ttl, time);
+                let step = (member.transition)(record, time)?;
                 writes |= step.writes;
-                step.result
+                Ok(step.result)
             })
         };
-        let result = locked(&self.0).iter().map(renew).collect();
+        let result = locked(&self.0).iter().map(apply).collect();
         Step { result, writes }
     }
 }

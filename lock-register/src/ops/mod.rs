@@ -2,19 +2,19 @@
 //!
 //! Each key has one record, and every operation is a pure function of the record, the claim and the
 //! store's time. An operation is normally one read and one conditional write, and starts over on a
-//! conflict. A hand-over is used only for tickets, and not to pass a key between local waiters.
+//! conflict. A hand-over passes a key between local waiters only on MySQL and SQLite. Without record
+//! locks, a stream of hand-overs could win every race against a waiter that tries to join the queue.
 //!
 //! * A client that keeps losing races locks the record, if the store can. Compare-and-swap favours
 //!   the fastest writer, so a distant holder of a busy key could otherwise fail to renew until its
-//!   lease expired.
+//!   lease expired. Only holders wait for that lock; see [`race`].
 //! * If the response to a write is lost, the record is read again. Finding the write's nonce proves
 //!   that it succeeded. Nothing proves that it failed, because it may still be in flight, so the
 //!   client undoes the claim.
 //! * The release that undoes a claim writes even if there is no record. That changes the version,
 //!   so a delayed write fails.
 //! * The queue is optional, and part of the record. Clients without it respect its grants and
-//!   preserve it, so mixing them is safe. They neither join it nor serve it, however, which is why
-//!   SQLite and MySQL leave it off by default.
+//!   preserve it, so mixing them is safe. They do not join it, however, and so can starve.
 //!
 //! Operations on a key are serialized within a process. Renewals and releases have separate queues,
 //! so that they never wait behind acquisitions.
@@ -27,6 +27,7 @@
 //!
 //! SQLite has no batches, because it has no round trips to save.
 
+mod apply;
 pub(crate) mod batch;
 pub(crate) mod coalesce;
 pub(crate) mod combine;
@@ -37,6 +38,7 @@ pub(crate) mod pending;
 pub(crate) mod plan;
 pub(crate) mod queues;
 pub(crate) mod quiet;
+pub(crate) mod race;
 pub(crate) mod sweeper;
 pub(crate) mod traces;
 pub(crate) mod values;

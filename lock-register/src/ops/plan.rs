@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 use crate::contract::register::{Found, NewRecord, Register};
 use crate::contract::time::Time;
 use crate::ops::last_write::Written;
-use crate::ops::lock::Priority;
 use crate::ops::pending::{Next, PendingWrite};
+use crate::ops::race::{Priority, Race, Tactic};
 use crate::ops::traces::Traces;
 use crate::record::Record;
 use crate::record::transition::Step;
@@ -23,7 +23,10 @@ pub(crate) enum Plan<T> {
         result: T,
         creates: bool,
         written: Option<Box<Written>>,
+        race: Race,
     },
+    /// Send no swap, since it would probably lose.
+    Concede(Race),
 }
 
 /// Receives an operation's plan, and records a write even if the operation is dropped.
@@ -54,7 +57,7 @@ pub(crate) fn plan<R: Register, T: Clone>(
     register: &R,
     mut pending: PendingWrite<T, Error>,
     claim: &Claim,
-    priority: Priority,
+    mut race: Race,
     found: Found<R::Version>,
     since: Moment,
     step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>>,
@@ -73,21 +76,29 @@ pub(crate) fn plan<R: Register, T: Clone>(
     }
 
     let before = record.entries();
+    let was_queued = record.queue.contains(claim.owner_token().expose());
+    let tactic = race.observe(claim, &record, register.limits());
     let Step { result, writes } = step(claim, &mut record, &time)?;
     if !writes {
         return Ok((Plan::Return(Ok(result)), None));
     }
 
+    race.joins = !was_queued && record.queue.contains(claim.owner_token().expose());
+    if tactic == Tactic::Concede {
+        return Ok((Plan::Concede(race), None));
+    }
+
     // New holders leave room for tombstones, and both leave room for renewals and releases.
-    let reserved = match priority {
+    let reserved = match race.priority {
         Priority::Acquire => max_size / 8,
         _ if record.entries() > before => max_size / 16,
         _ => 0,
     };
     let new = record.seal(Some(claim.owner_token()), max_size - reserved, &time)?;
 
+    let new = if tactic == Tactic::WriteUnlessLocked { new.without_waiting() } else { new };
     let nonce = new.as_write().nonce;
     let written = Written::new(register, claim, &new, &time, since).map(Box::new);
-    let write = Plan::Write { nonce, result, creates: found.is_none(), written };
+    let write = Plan::Write { nonce, result, creates: found.is_none(), written, race };
     Ok((write, Some(new)))
 }

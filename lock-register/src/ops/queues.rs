@@ -2,18 +2,19 @@
 
 use std::collections::HashMap;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use lock_core::__private::locked;
-use lock_core::backend::Ttl;
+use lock_core::backend::{Attempt, Release, Renewal, Ttl};
 use tokio::sync::{Mutex as Turn, MutexGuard};
 use tokio::time::{Instant, timeout_at};
 
 use crate::contract::time::micros;
 use crate::ops::combine::Combiner;
 use crate::ops::last_write::{LastWrite, Written};
+use crate::ops::race::Priority;
 use crate::wait::waiters::Waiters;
 
 /// Smaller maps are not pruned, because that would cost more than it frees.
@@ -45,14 +46,20 @@ struct Keys {
 /// releases never behind acquisitions.
 #[derive(Debug, Default)]
 pub(crate) struct KeyQueues {
-    pub(crate) combiner: Combiner,
-    pub(crate) renewals: Queue,
+    pub(crate) combined_renewals: Combiner<Renewal>,
+    pub(crate) combined_releases: Combiner<Release>,
+    pub(crate) combined_attempts: Combiner<Attempt>,
+    renewals: Queue,
     pub(crate) releases: Queue,
     pub(crate) acquisitions: Queue,
     pub(crate) waiters: Waiters,
     pub(crate) last_write: LastWrite,
+    /// Whether a claim of this provider may have held the key, and so may hand it to another.
+    pub(crate) has_had_holder: AtomicBool,
     /// How many races this provider's acquisitions have lost.
     pub(crate) races_lost: AtomicU64,
+    /// How often the record's lock was refused since this provider last wrote it.
+    pub(crate) refusals: AtomicU32,
     /// Whether an acquisition has lost a race in a batch, and is about to be sent individually.
     pub(crate) lost_in_batch: AtomicBool,
     /// How many more renewals and releases lock the record from the start.
@@ -95,6 +102,18 @@ impl Drop for Renewing {
 }
 
 impl KeyQueues {
+    pub(crate) fn of(&self, priority: Priority) -> &Queue {
+        match priority {
+            Priority::Renewal => &self.renewals,
+            Priority::Holder | Priority::Revocation => &self.releases,
+            Priority::Acquire => &self.acquisitions,
+        }
+    }
+
+    pub(crate) fn record_holder(&self) {
+        self.has_had_holder.store(true, Ordering::SeqCst);
+    }
+
     pub(crate) fn record_latency(&self, latency: Duration) {
         self.latency.store(micros(latency), Ordering::Relaxed);
     }

@@ -53,7 +53,6 @@ mod tests {
 
     use super::*;
     use crate::record::transition::Request;
-    use crate::record::wait_queue::Joiner;
 
     /// Covers G5.
     #[test]
@@ -61,11 +60,11 @@ mod tests {
         let limits = Limits::default().with_record_locks(false);
         let at = |millis| Time::of_day(Duration::from_millis(millis));
         let claim = || Claim::mint("k", Duration::from_secs(10)).unwrap();
-        let request = Request { floor: 0, queues_as: Some(Joiner { client: 1, limits }) };
+        let request = Request { floor: 0, queues_as: Some(1) };
         let holder = claim();
         let mut record = Record::new(holder.key(), &at(0));
         for claim in [&holder, &claim()] {
-            record.attempt(claim, request, limits.holders(), &at(0)).unwrap();
+            record.attempt(claim, request, limits, &at(0)).unwrap();
         }
         for _ in 1..MAX_DEPARTURES {
             record.release(&claim(), limits.holders(), &at(0));

@@ -3,17 +3,19 @@
 //! A release always writes, and each write can cost the holder a race. A waiter that has only read
 //! the record has nothing to undo.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::SeqCst};
 
 const UNUSED: u8 = 0;
 const ATTEMPTING: u8 = 1;
-const ONLY_READ: u8 = 2;
-const MAY_HAVE_WRITTEN: u8 = 3;
+const ENDED: u8 = 2;
+const OVERLAPPED: u8 = 3;
 
 /// What one lock object has done for its claim.
 #[derive(Debug, Default)]
 pub(crate) struct Traces {
-    writes: AtomicU8,
+    attempts: AtomicU8,
+    /// The writes that have been sent, less those that are known to have failed.
+    writes: AtomicUsize,
     was_granted: AtomicBool,
     has_released: AtomicBool,
 }
@@ -23,15 +25,18 @@ pub(crate) struct Attempting<'a>(&'a Traces);
 
 impl Traces {
     pub(crate) fn begin_attempt(&self) -> Attempting<'_> {
-        let next = |now| {
-            Some(if matches!(now, UNUSED | ONLY_READ) { ATTEMPTING } else { MAY_HAVE_WRITTEN })
-        };
-        let _ = self.writes.fetch_update(SeqCst, SeqCst, next);
+        let next = |now| Some(if matches!(now, UNUSED | ENDED) { ATTEMPTING } else { OVERLAPPED });
+        let _ = self.attempts.fetch_update(SeqCst, SeqCst, next);
         Attempting(self)
     }
 
     pub(crate) fn record_write(&self) {
-        self.writes.store(MAY_HAVE_WRITTEN, SeqCst);
+        self.writes.fetch_add(1, SeqCst);
+    }
+
+    /// Records that one write has not taken effect, and never will.
+    pub(crate) fn record_failed_write(&self) {
+        self.writes.fetch_sub(1, SeqCst);
     }
 
     pub(crate) fn record_grant(&self) {
@@ -41,18 +46,23 @@ impl Traces {
     /// Records a release, and returns whether it repeats one for attempts that were never granted.
     pub(crate) fn repeats_undo(&self) -> bool {
         let is_repeat = self.has_released.swap(true, SeqCst);
-        is_repeat && self.writes.load(SeqCst) != UNUSED && !self.was_granted.load(SeqCst)
+        is_repeat && self.was_never_granted()
+    }
+
+    /// Returns whether this object has made attempts, and none of them was granted the key.
+    pub(crate) fn was_never_granted(&self) -> bool {
+        self.attempts.load(SeqCst) != UNUSED && !self.was_granted.load(SeqCst)
     }
 
     /// Returns whether this object has made attempts, and all of them have ended without a write.
     /// One that has made none says nothing, because another object may have.
     pub(crate) fn has_only_read(&self) -> bool {
-        self.writes.load(SeqCst) == ONLY_READ
+        self.attempts.load(SeqCst) == ENDED && self.writes.load(SeqCst) == 0
     }
 }
 
 impl Drop for Attempting<'_> {
     fn drop(&mut self) {
-        let _ = self.0.writes.compare_exchange(ATTEMPTING, ONLY_READ, SeqCst, SeqCst);
+        let _ = self.0.attempts.compare_exchange(ATTEMPTING, ENDED, SeqCst, SeqCst);
     }
 }

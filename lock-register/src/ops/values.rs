@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use crate::contract::name;
 use crate::contract::register::Register;
 use crate::contract::time::Time;
-use crate::ops::lock::Priority;
+use crate::ops::race::Priority;
 use crate::ops::sweeper::Sweeper;
 use crate::record::value_record::ValueRecord;
 

@@ -9,10 +9,11 @@ use lock_core::backend::{
 };
 use lock_core::{Error, ErrorKind, FencingToken, Holder, Metadata, Occupancy, Result};
 
+use crate::contract::limits::Limits;
 use crate::contract::time::{Time, micros};
 use crate::record::Record;
 use crate::record::lease::Lease;
-use crate::record::wait_queue::{ABANDONED_AFTER, Joiner, Place};
+use crate::record::wait_queue::{ABANDONED_AFTER, Place};
 
 /// How far a fencing floor may be ahead of the wall clock, in microseconds. Larger floors are
 /// ignored.
@@ -30,8 +31,8 @@ pub(crate) struct Step<T> {
 pub(crate) struct Request {
     /// The smallest fencing token for a new grant.
     pub(crate) floor: u64,
-    /// Set if the claim joins the queue of a held key.
-    pub(crate) queues_as: Option<Joiner>,
+    /// The number of the claim's provider, if it joins the queue of a held key.
+    pub(crate) queues_as: Option<u32>,
 }
 
 impl Record {
@@ -70,7 +71,7 @@ impl Record {
 
     /// Returns whether the head of the queue has had its turn for so long that no waiter can be
     /// alive. Any of them would have written the record, which removes the expired leases.
-    fn is_queue_abandoned(&self, time: &Time) -> bool {
+    fn is_queue_abandoned(&self, limits: Limits, time: &Time) -> bool {
         let Some(head) = self.queue.places().first() else { return false };
         let long_ago = micros(time.lease().saturating_sub(ABANDONED_AFTER + time.error()));
         let recent = self.holders.iter().filter(|lease| lease.ends > long_ago);
@@ -78,7 +79,7 @@ impl Record {
             && self.holders.iter().any(|lease| lease.ends <= long_ago)
             && head.mode().fits(recent.map(Lease::mode))
             // A lease that was ended by hand can have any expiry time.
-            && head.last_seen(time) <= long_ago
+            && head.last_seen(limits, time) <= long_ago
     }
 
     /// Finds a claim's lease. A lease that the same owner holds in another mode does not count
@@ -160,11 +161,12 @@ impl Record {
         &mut self,
         claim: &Claim,
         request: Request,
-        max_holders: Limit,
+        limits: Limits,
         time: &Time,
     ) -> Result<Step<Attempt>> {
+        let max_holders = limits.holders();
         let owner = claim.owner_token().expose();
-        if self.is_queue_abandoned(time) && !self.queue.contains(owner) {
+        if self.is_queue_abandoned(limits, time) && !self.queue.contains(owner) {
             self.queue.clear();
         }
 
@@ -197,10 +199,10 @@ impl Record {
         if !(is_next && self.fits(claim.mode(), time)) {
             // An owner that the application supplied may join even a closed queue, because it
             // writes a tombstone when it leaves, whether it has joined or not.
-            if let Some(joiner) = request.queues_as
-                && (!claim.has_new_owner() || self.takes_waiters(joiner.limits, time))
+            if let Some(client) = request.queues_as
+                && (!claim.has_new_owner() || self.takes_waiters(limits, time))
             {
-                writes |= self.queue.join(claim, joiner, time)?;
+                writes |= self.queue.join(claim, client, limits, time)?;
             }
             return Ok(Step { result: Attempt::held(self.remaining(claim.mode(), time)), writes });
         }
@@ -344,10 +346,15 @@ impl Record {
 
     /// Extends the places of the owners that are still waiting, unless another library holds the
     /// key.
-    pub(crate) fn keep_places(&mut self, waiting: &HashSet<String>, time: &Time) -> Step<()> {
+    pub(crate) fn keep_places(
+        &mut self,
+        waiting: &HashSet<String>,
+        limits: Limits,
+        time: &Time,
+    ) -> Step<()> {
         let era_changed = self.advance(time);
         let is_extended = self.foreign_expiry(time).is_none()
-            && self.queue.extend(|owner| waiting.contains(owner), time);
+            && self.queue.extend(|owner| waiting.contains(owner), limits, time);
         Step { result: (), writes: era_changed || is_extended }
     }
 

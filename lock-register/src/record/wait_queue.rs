@@ -25,6 +25,9 @@ use crate::record::lease::{Kind, Lease};
 /// until there is room.
 const MAX_PLACES: usize = 128;
 
+/// With this many places, the waiters' own requests are much of the load on a key.
+pub(crate) const CROWD: usize = 16;
+
 /// The share of a record's size limit that allows one place. A place grows by up to 48 bytes when
 /// it becomes a lease, and a release that serves them all can only count on a sixteenth of the
 /// limit.
@@ -32,7 +35,11 @@ const BYTES_PER_PLACE: usize = 48 * 16;
 
 /// How long a place lasts unless its waiter's process extends it. Otherwise, a line of dead waiters
 /// would cost a confirmation window each, however long ago they died.
-pub(crate) const PLACE_TTL: Duration = Duration::from_secs(60);
+const PLACE_TTL: Duration = Duration::from_secs(60);
+
+/// The same where writes are cheap. Until its place expires, a dead writer keeps new readers out,
+/// because its turn does not come while the key has others.
+const SHORT_PLACE_TTL: Duration = Duration::from_secs(12);
 
 /// How long the waiters have to react to the end of a lease. That takes a poll and an attempt, and
 /// the request timeout allows the attempt two seconds.
@@ -46,12 +53,9 @@ pub(crate) fn max_places(limits: Limits) -> usize {
     (limits.record() / BYTES_PER_PLACE).clamp(1, MAX_PLACES)
 }
 
-/// A waiter's request for a place.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Joiner {
-    /// The waiter's provider.
-    pub(crate) client: u32,
-    pub(crate) limits: Limits,
+/// Returns how long a place lasts in a store with these limits, unless it is extended.
+pub(crate) fn place_ttl(limits: Limits) -> Duration {
+    if limits.has_cheap_requests() { SHORT_PLACE_TTL } else { PLACE_TTL }
 }
 
 /// The waiters of a key, in arrival order.
@@ -85,8 +89,11 @@ impl Place {
     }
 
     /// Returns when the waiter took this place, or last extended it.
-    pub(crate) fn last_seen(&self, time: &Time) -> u64 {
-        self.ends.saturating_sub(micros(PLACE_TTL + time.error()))
+    pub(crate) fn last_seen(&self, limits: Limits, time: &Time) -> u64 {
+        // Versions up to 0.2 store long places on every store.
+        let is_long = self.ends > time.expiry(micros(place_ttl(limits)));
+        let ttl = if is_long { PLACE_TTL } else { place_ttl(limits) };
+        self.ends.saturating_sub(micros(ttl + time.error()))
     }
 }
 
@@ -132,11 +139,15 @@ impl WaitQueue {
 
     /// Adds a claim at the back, unless it has a place or the queue is full. Returns whether it
     /// did.
-    pub(crate) fn join(&mut self, claim: &Claim, joiner: Joiner, time: &Time) -> Result<bool> {
-        let client = joiner.client;
-        let max_places = max_places(joiner.limits);
+    pub(crate) fn join(
+        &mut self,
+        claim: &Claim,
+        client: u32,
+        limits: Limits,
+        time: &Time,
+    ) -> Result<bool> {
         let owner = claim.owner_token().expose();
-        if self.places.len() >= max_places || self.contains(owner) {
+        if self.places.len() >= max_places(limits) || self.contains(owner) {
             return Ok(false);
         }
         time.era().clone_into(&mut self.era);
@@ -144,7 +155,7 @@ impl WaitQueue {
             owner: owner.to_owned(),
             mode: claim.mode().try_into()?,
             ttl: micros(claim.ttl().as_duration()),
-            ends: time.expiry(micros(PLACE_TTL)),
+            ends: time.expiry(micros(place_ttl(limits))),
             client,
             unknown_fields: Map::new(),
         });
@@ -156,10 +167,15 @@ impl WaitQueue {
     }
 
     /// Extends the places of these owners, and returns whether any of them has one.
-    pub(crate) fn extend(&mut self, is_waiting: impl Fn(&str) -> bool, time: &Time) -> bool {
+    pub(crate) fn extend(
+        &mut self,
+        is_waiting: impl Fn(&str) -> bool,
+        limits: Limits,
+        time: &Time,
+    ) -> bool {
         let mut is_extended = false;
         for place in self.places.iter_mut().filter(|place| is_waiting(&place.owner)) {
-            place.ends = time.expiry(micros(PLACE_TTL));
+            place.ends = time.expiry(micros(place_ttl(limits)));
             is_extended = true;
         }
         is_extended

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use lock_core::__private::locked;
+use lock_core::__transport::as_queueing;
 use lock_core::LockClient;
 use lock_core::backend::{ProviderInfo, Signal};
 use tokio::runtime::{self, Handle};
@@ -17,16 +18,13 @@ use crate::contract::register::Register;
 use crate::contract::repeats::as_waiter;
 use crate::contract::time::Time;
 use crate::contract::watch::{Changes, State};
-use crate::ops::lock::{Priority, RegisterLock};
+use crate::ops::lock::RegisterLock;
+use crate::ops::queues::STALL_TIMEOUT;
+use crate::ops::race::Priority;
 use crate::record::Record;
-use crate::record::wait_queue::PLACE_TTL;
+use crate::record::wait_queue::place_ttl;
+use crate::wait::pace::{MAX_POLL, Pace};
 use crate::wait::waiters::Outlook;
-
-/// The pause between polls for the head of the queue. It is multiplied by the position.
-const MIN_POLL: Duration = Duration::from_millis(5);
-
-/// The pause between polls on a key that has not changed hands for two seconds.
-const MAX_POLL: Duration = Duration::from_millis(250);
 
 /// A watch without events for this long may have lost its connection. Waiters in the queue cause
 /// events more often, by extending their places.
@@ -45,6 +43,16 @@ pub(crate) struct Following {
     slots: Semaphore,
     info: ProviderInfo,
     watch_denied_until: Mutex<Option<Instant>>,
+    /// A task that loops on a key starts a follower for each wait, which carries on at this pace.
+    last_turn: Mutex<Option<LastTurn>>,
+}
+
+/// The length of a turn, as the last follower to stop has measured it.
+#[derive(Debug)]
+struct LastTurn {
+    name: String,
+    took: Duration,
+    stopped: Instant,
 }
 
 impl Following {
@@ -53,15 +61,31 @@ impl Following {
             slots: Semaphore::new(info.max_requests().map_or(8, |max| (max / 5).clamp(1, 64))),
             info: info.clone(),
             watch_denied_until: Mutex::default(),
+            last_turn: Mutex::default(),
         }
     }
 
     /// Runs a request, and returns `None` if it fails or times out.
     async fn request<T>(&self, request: impl Future<Output = lock_core::Result<T>>) -> Option<T> {
         let _slot = self.slots.acquire().await.ok()?;
+        let is_queueing = true;
+        let request = as_queueing(is_queueing, as_waiter(request));
         let limit = self.info.request_timeout().unwrap_or(LockClient::DEFAULT_REQUEST_TIMEOUT);
-        let result = timeout(limit, as_waiter(request)).await.ok()?;
+        let result = timeout(limit, request).await.ok()?;
         result.inspect_err(|error| tracing::debug!(%error, "failed to follow a key")).ok()
+    }
+
+    /// Returns the pace at which a new follower of this record starts.
+    fn recall_pace(&self, name: &str) -> Pace {
+        let last = locked(&self.last_turn).take_if(|last| last.name == name);
+        Pace::new(last.filter(|last| last.stopped.elapsed() < MAX_POLL).map(|last| last.took))
+    }
+
+    fn remember_pace(&self, name: &str, pace: &Pace) {
+        if let Some(took) = pace.turn {
+            let last = LastTurn { name: name.to_owned(), took, stopped: Instant::now() };
+            *locked(&self.last_turn) = Some(last);
+        }
     }
 
     fn watch_denied_until(&self) -> MutexGuard<'_, Option<Instant>> {
@@ -88,8 +112,8 @@ struct Seen {
 impl Seen {
     /// Returns whether the last reading of the clocks still applies. They may have stepped or
     /// restarted since, and the follower would then misjudge when to extend the places.
-    fn knows_the_time(&self) -> bool {
-        self.record.era == self.time.0.era() && self.time.1.elapsed() < PLACE_TTL
+    fn knows_the_time(&self, place_ttl: Duration) -> bool {
+        self.record.era == self.time.0.era() && self.time.1.elapsed() < place_ttl
     }
 }
 
@@ -98,11 +122,14 @@ impl<R: Register> Follower<R> {
         let mut follower = Self { lock, runtime: runtime.id(), is_finished: false };
         runtime.spawn(async move {
             let (sender, events) = watch::channel(None);
+            let RegisterLock { shared, name, .. } = &follower.lock;
+            let mut pace = shared.following.recall_pace(name);
             tokio::select! {
                 biased;
                 never = follower.keep_watching(Changes(sender)) => match never {},
-                () = follower.follow(events) => {}
+                () = follower.follow(events, &mut pace) => {}
             }
+            shared.following.remember_pace(name, &pace);
             follower.finish();
         });
     }
@@ -146,17 +173,24 @@ impl<R: Register> Follower<R> {
     }
 
     /// Signals the waiters after each change of the record, until none is left.
-    async fn follow(&self, mut events: watch::Receiver<Option<State<R::Version>>>) {
+    async fn follow(
+        &self,
+        mut events: watch::Receiver<Option<State<R::Version>>>,
+        pace: &mut Pace,
+    ) {
         let lock = &self.lock;
         let waiters = &self.lock.queues.waiters;
         let mut seen = None::<Seen>;
         let mut must_read = true;
         let mut failure_pause = MAX_POLL;
-        // The holders at the last read, and since when the key has had them.
-        let mut last_holders = None;
-        let mut held_since = Instant::now();
+        let place_ttl = place_ttl(lock.register.limits());
 
         loop {
+            // On MySQL, the waiters share a connection, so a read would delay their attempt.
+            if lock.register.limits().has_cheap_requests() {
+                drop(lock.queues.acquisitions.wait(STALL_TIMEOUT).await);
+            }
+
             let changed = waiters.changed.notified();
             let Some(attempts) = waiters.follow(self.runtime) else { return };
             let is_watched = events.borrow().is_some();
@@ -167,7 +201,7 @@ impl<R: Register> Follower<R> {
             // Signal the waiters, and extend their places in the queue before those expire.
             let mut current = seen.as_ref().map(|seen| self.signal(seen));
             if let Some((.., outlook)) = &mut current
-                && outlook.place_left.is_some_and(|left| left <= PLACE_TTL / 2)
+                && outlook.place_left.is_some_and(|left| left <= place_ttl / 2)
             {
                 outlook.is_stale = true;
                 if !self.keep_places().await {
@@ -178,21 +212,20 @@ impl<R: Register> Follower<R> {
             // Sleep until the next thing is due, or back off after a failure.
             let pause = match current {
                 Some((record, time, outlook)) => {
-                    let holders = Some((record.fencing, record.holders.len()));
-                    if last_holders != holders {
-                        last_holders = holders;
-                        held_since = Instant::now();
-                    }
+                    pace.observe(&record, outlook.position);
                     must_read = outlook.is_stale;
                     failure_pause = MAX_POLL;
 
-                    let poll =
-                        (!is_watched).then(|| self.poll_pause(&outlook, held_since.elapsed()));
+                    let poll = (!is_watched).then(|| self.poll_pause(pace, &outlook));
+                    let held_off = Some(waiters.held_off_for()).filter(|left| !left.is_zero());
                     let read = must_read.then_some(Duration::ZERO);
-                    let extend = outlook.place_left.map(|left| left.saturating_sub(PLACE_TTL / 2));
+                    let extend = outlook.place_left.map(|left| left.saturating_sub(place_ttl / 2));
                     let expiry = record.next_expiry(&time).map(|ends| time.until(ends));
                     // The limit lets the task notice subscriptions that were merely dropped.
-                    [poll, extend, expiry, read].into_iter().flatten().fold(RETRY, Duration::min)
+                    [poll, held_off, extend, expiry, read]
+                        .into_iter()
+                        .flatten()
+                        .fold(RETRY, Duration::min)
                 }
                 None => {
                     must_read = true;
@@ -213,7 +246,7 @@ impl<R: Register> Follower<R> {
                             let record = lock.decode(state, &time.0).ok()?;
                             Some(Seen { record, attempts, time })
                         });
-                        must_read = !seen.as_ref().is_some_and(Seen::knows_the_time);
+                        must_read = !seen.as_ref().is_some_and(|seen| seen.knows_the_time(place_ttl));
                     }
                 }
                 () = changed => {}
@@ -246,20 +279,24 @@ impl<R: Register> Follower<R> {
             return false;
         }
         let waiting = Arc::new(self.lock.queues.waiters.owners());
-        let extend = self
-            .lock
-            .step(Priority::Acquire, move |_, record, time| Ok(record.keep_places(&waiting, time)));
+        let limits = self.lock.register.limits();
+        let extend = self.lock.step(Priority::Acquire, move |_, record, time| {
+            Ok(record.keep_places(&waiting, limits, time))
+        });
         self.lock.shared.following.request(extend).await.is_some()
     }
 
-    /// Returns the pause before the next poll. The longer the key has had its holders, the less
-    /// likely they are to release it in the next moment.
-    fn poll_pause(&self, outlook: &Outlook, held_for: Duration) -> Duration {
-        let ahead = u32::try_from(outlook.position.unwrap_or(0)).unwrap_or(u32::MAX);
-        let pause = MIN_POLL.saturating_mul(ahead.saturating_add(1)).max(held_for / 8);
-        let interval = self.lock.shared.following.info.poll_interval_after(held_for);
+    fn poll_pause(&self, pace: &Pace, outlook: &Outlook) -> Duration {
+        let held_off = self.lock.queues.waiters.held_off_for();
+        if outlook.position.is_none() && !held_off.is_zero() {
+            return held_off;
+        }
+
+        let is_cheap = self.lock.register.limits().has_cheap_requests();
+        let pause = if is_cheap { pace.adaptive_pause() } else { pace.pause() };
+        let interval = self.lock.shared.following.info.poll_interval_after(pace.held_for());
         // Whatever the store's interval, a waiter must notice its grant in time.
-        pause.min(MAX_POLL).max(interval.min(Signal::CONFIRM_WINDOW / 2))
+        pause.max(interval.min(Signal::CONFIRM_WINDOW / 2))
     }
 }
 

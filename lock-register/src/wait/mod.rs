@@ -6,5 +6,6 @@
 //! break mutual exclusion.
 
 pub(crate) mod follower;
+mod pace;
 pub(crate) mod waiters;
 pub(crate) mod waiting;

@@ -9,6 +9,7 @@ use lock_core::OwnerToken;
 use lock_core::backend::{Claim, Mode, Signal, SignalSender, Subscription};
 use tokio::runtime;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::contract::limits::Limits;
 use crate::contract::time::Time;
@@ -31,6 +32,8 @@ struct State {
     followed: HashSet<runtime::Id>,
     /// The number of attempts so far, which orders them relative to the followers' reads.
     attempts: u64,
+    /// No waiter joins the queue before this time, because too many others are trying to.
+    held_off_until: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -87,6 +90,11 @@ impl Waiters {
         self.state().waiters.iter().any(is_open)
     }
 
+    /// Returns whether an owner has made an attempt since it subscribed.
+    pub(crate) fn has_waited(&self, owner: &OwnerToken) -> bool {
+        self.state().waiters.iter().any(|waiter| waiter.owner == *owner && waiter.attempt.is_some())
+    }
+
     /// Closes an owner's subscription, and returns whether it had one.
     pub(crate) fn unsubscribe(&self, owner: &OwnerToken) -> bool {
         self.state().waiters.extract_if(.., |waiter| waiter.owner == *owner).count() > 0
@@ -95,7 +103,7 @@ impl Waiters {
     /// Records that an owner is still waiting after an attempt. Returns whether the caller must
     /// start a follower on this runtime.
     pub(crate) fn wait(&self, owner: &OwnerToken, queues: bool, runtime: runtime::Id) -> bool {
-        let State { waiters, followed, attempts } = &mut *self.state();
+        let State { waiters, followed, attempts, .. } = &mut *self.state();
         let Some(waiter) = waiters.iter_mut().find(|waiter| waiter.owner == *owner) else {
             return false;
         };
@@ -123,6 +131,16 @@ impl Waiters {
         state.followed.remove(&runtime);
     }
 
+    /// Keeps the waiters that have no place from asking for one.
+    pub(crate) fn hold_off(&self, pause: Duration) {
+        self.state().held_off_until = Some(Instant::now() + pause);
+    }
+
+    pub(crate) fn held_off_for(&self) -> Duration {
+        let until = self.state().held_off_until;
+        until.map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()))
+    }
+
     pub(crate) fn owners(&self) -> HashSet<String> {
         self.state().waiters.iter().map(|waiter| waiter.owner.expose().to_owned()).collect()
     }
@@ -140,6 +158,7 @@ impl Waiters {
         let places = record.queue.places();
         let positions: HashMap<_, _> = places.iter().map(|place| &*place.owner).zip(0..).collect();
         let holders: HashMap<_, _> = record.holders.iter().map(|one| (&*one.owner, one)).collect();
+        let may_join = self.held_off_for().is_zero();
         let waiters = &mut self.state().waiters;
 
         let own_positions =
@@ -165,7 +184,7 @@ impl Waiters {
                 (Some(lease), _) => lease.offered.is_some(),
                 (None, Some(at)) => is_unserved && outlook.position == Some(*at),
                 (None, None) if waiter.holds_back && !is_open => false,
-                (None, None) if attempt.queues => {
+                (None, None) if attempt.queues && may_join => {
                     // Wake only as many waiters as the queue has room for.
                     let has_room = room > 0;
                     room = room.saturating_sub(1);

@@ -8,7 +8,6 @@ use tokio::runtime::Handle;
 use crate::contract::register::Register;
 use crate::ops::lock::RegisterLock;
 use crate::record::transition::Request;
-use crate::record::wait_queue::Joiner;
 use crate::wait::follower::Follower;
 
 impl<R: Register> RegisterLock<R> {
@@ -19,11 +18,16 @@ impl<R: Register> RegisterLock<R> {
         let (Ok(Attempt::Held(_)) | Err(_), Ok(runtime)) = (attempt, Handle::try_current()) else {
             return;
         };
+        // A follower that polls would answer each further attempt with a read of its own.
+        let is_news = self.register.as_watch().is_some()
+            || !self.queues.waiters.has_waited(self.claim.owner_token());
         if self.queues.waiters.wait(self.claim.owner_token(), joins_queue, runtime.id()) {
             let lock = Self::new(&self.register, &self.shared, self.claim.clone(), self.has_queue);
             Follower::spawn(lock, &runtime);
         }
-        self.queues.waiters.changed.notify_waiters();
+        if is_news {
+            self.queues.waiters.changed.notify_waiters();
+        }
     }
 
     pub(crate) fn stop_waiting(&self) {
@@ -51,8 +55,7 @@ impl<R: Register> Hints for RegisterLock<R> {
 impl<R: Register> Queue for RegisterLock<R> {
     async fn try_acquire_or_enqueue(&self) -> Result<Attempt> {
         let is_subscribed = self.queues.waiters.is_subscribed(self.claim.owner_token());
-        let limits = self.register.limits();
-        let queues_as = is_subscribed.then_some(Joiner { client: self.shared.client, limits });
+        let queues_as = is_subscribed.then_some(self.shared.client);
         let attempt = match self.attempt(Request { floor: 0, queues_as }).await {
             // The record may have no room for another place.
             Err(error) if error.is_unsupported() => self.attempt(Request::default()).await,

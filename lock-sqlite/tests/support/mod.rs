@@ -66,7 +66,8 @@ pub(crate) async fn subject(queue: bool) -> Subject {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("locks.db");
     let provider = async |path: &Path| connect(path, queue).await.unwrap();
-    let queueing = [Capability::Hints, Capability::Queue].into_iter().filter(|_| queue);
+    let queueing =
+        [Capability::HandOver, Capability::Hints, Capability::Queue].into_iter().filter(|_| queue);
     let [losing, ending, planting, showing]: [PathBuf; 4] = std::array::from_fn(|_| path.clone());
     Subject::new(provider(&path).await)
         .another(provider(&path).await)

@@ -75,6 +75,13 @@ fn queued(store: fn(&TokioClock, Duration) -> Arc<Memory>) -> Subject {
     Subject::new(provider()).another(provider()).pin_skips(include_str!("skips/queue.txt"))
 }
 
+conformance!(queue_with_cheap_requests, Pace::Paused, || async {
+    let day = Duration::from_secs(1_700_000_000);
+    let store = Memory::cheap(&TokioClock::starting_at(SystemTime::UNIX_EPOCH + day), day);
+    let provider = || store.provider().with_values().with_queue();
+    Subject::new(provider()).another(provider()).pin_skips(include_str!("skips/cheap.txt"))
+});
+
 client_conformance!(
     queue_clients,
     Pace::Paused,

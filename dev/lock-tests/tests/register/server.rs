@@ -8,11 +8,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use lock_core::backend::{Attempt, Claim, Effect, Mode, ProviderInfo};
 use lock_core::clock::TokioClock;
-use lock_core::{Error, ErrorKind, Lock, LockProvider, Result};
+use lock_core::{Error, ErrorKind, Lock, LockClient, LockProvider, Result};
 use lock_register::{
     Batches, Change, Coalesce, Found, Limits, Listed, NewRecord, Records, Register,
     RegisterProvider, Replacement, Scanned, Sweep, Throttle, Time, Write,
 };
+use serde_json::Value;
+use tokio::sync::MutexGuard as RowLock;
 use tokio::time::{Instant, sleep};
 
 pub(crate) const TTL: Duration = Duration::from_secs(30);
@@ -45,6 +47,8 @@ pub(crate) struct State {
     pub(crate) garbles_creations: bool,
     /// The requests whose name starts with this are answered with `Retry-After: 8`.
     pub(crate) throttles: Option<&'static str>,
+    pub(crate) writes: usize,
+    pub(crate) longest_lock_wait: Duration,
 }
 
 impl State {
@@ -73,6 +77,7 @@ impl State {
             let idle_from = self.booted.elapsed() + new.keep;
             let row = Row { version: new.nonce, record: new.record.to_vec(), boot, idle_from };
             self.rows.insert(name.to_owned(), row);
+            self.writes += 1;
         }
         is_unchanged
     }
@@ -99,8 +104,41 @@ impl Server {
             locked: Vec::new(),
             garbles_creations: false,
             throttles: None,
+            writes: 0,
+            longest_lock_wait: Duration::ZERO,
         };
         Self { state: Arc::new(Mutex::new(state)), row_lock: Arc::default() }
+    }
+
+    /// Starts a server that is used like MySQL.
+    pub(crate) fn cheap() -> Self {
+        let server = Self::start();
+        server.state().limits = Limits::default().with_cheap_requests();
+        server
+    }
+
+    /// Locks every row, as an operator's open transaction does.
+    pub(crate) async fn lock_rows(&self) -> RowLock<'_, ()> {
+        self.row_lock.lock().await
+    }
+
+    /// Locks a row for a request. Returns `None` if that may not wait, and would have to.
+    async fn lock_row(&self, may_wait: bool) -> Option<RowLock<'_, ()>> {
+        if !may_wait {
+            return self.row_lock.try_lock().ok();
+        }
+        let began = Instant::now();
+        let row = self.lock_rows().await;
+        let longest = &mut self.state().longest_lock_wait;
+        *longest = began.elapsed().max(*longest);
+        Some(row)
+    }
+
+    /// Returns the owners in the stored queue of `k`.
+    pub(crate) fn queued_owners(&self) -> Vec<String> {
+        let record: Value = serde_json::from_slice(&self.state().rows["k"].record).unwrap();
+        let places = record["queue"]["places"].as_array().into_iter().flatten();
+        places.map(|place| place["owner"].to_string()).collect()
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -109,14 +147,31 @@ impl Server {
 
     /// Connects a new process, with this round-trip time.
     pub(crate) fn connect(&self, round_trip_ms: u64) -> Client {
+        self.link(round_trip_ms, None)
+    }
+
+    /// Connects a process that has other limits than the server.
+    pub(crate) fn connect_with(&self, round_trip_ms: u64, limits: Limits) -> Client {
+        self.link(round_trip_ms, Some(limits))
+    }
+
+    /// Connects a new process that uses the queue.
+    pub(crate) fn queueing_client(&self, round_trip_ms: u64) -> LockClient {
+        LockClient::new(self.connect(round_trip_ms).provider.with_queue())
+    }
+
+    fn link(&self, round_trip_ms: u64, limits: Option<Limits>) -> Client {
         let round_trip = Duration::from_millis(round_trip_ms);
         let link = Arc::new(Link {
             server: self.clone(),
             round_trip,
+            limits,
             calls: Mutex::default(),
             throttle: Throttle::default(),
         });
-        let info = ProviderInfo::new("simulated").with_clock(Arc::new(TokioClock::new()));
+        let info = ProviderInfo::new("simulated")
+            .with_clock(Arc::new(TokioClock::new()))
+            .with_jitter_seed(fastrand::u64(..));
         let provider = RegisterProvider::new(Arc::clone(&link), info);
         Client { provider: provider.with_values(), link }
     }
@@ -161,6 +216,7 @@ pub(crate) struct Held {
 pub(crate) struct Link {
     server: Server,
     round_trip: Duration,
+    limits: Option<Limits>,
     calls: Mutex<Vec<&'static str>>,
     throttle: Throttle,
 }
@@ -185,8 +241,8 @@ impl Link {
                 Error::new(ErrorKind::Unavailable, "throttled").with_effect(Effect::NotApplied)
             );
         }
-        let writes = call.starts_with("swap");
-        let row = if writes { Some(self.server.row_lock.lock().await) } else { None };
+        let writes = call.starts_with("swap") && call != "swap_unless_locked";
+        let row = if writes { self.server.lock_row(writes).await } else { None };
         let result = work(&mut self.server.state());
         drop(row);
         self.travel().await;
@@ -203,13 +259,20 @@ impl Register for Link {
     }
 
     async fn swap(&self, name: &str, expected: Option<&u64>, new: Write<'_>) -> Result<bool> {
-        self.request("swap", |state| state.swap(name, expected.copied(), new)).await
+        let call = if new.may_wait { "swap" } else { "swap_unless_locked" };
+        let may_write = || new.may_wait || self.server.row_lock.try_lock().is_ok();
+        let swap =
+            |state: &mut State| may_write().then(|| state.swap(name, expected.copied(), new));
+        self.request(call, swap).await?.ok_or_else(|| Error::new(ErrorKind::Contended, "locked"))
     }
 
     async fn update_exclusive(&self, name: &str, change: Change<u64>) -> Result<bool> {
         self.calls.lock().unwrap().push("update_exclusive");
         self.travel().await;
-        let row = self.server.row_lock.lock().await;
+        let Some(row) = self.server.lock_row(change.may_wait()).await else {
+            sleep(self.round_trip * 3 / 2).await; // the refusal, and a rollback
+            return Ok(false);
+        };
         let found = self.server.state().read(name);
         self.travel().await;
         let (version, new) = change.apply(found);
@@ -225,7 +288,7 @@ impl Register for Link {
     }
 
     fn limits(&self) -> Limits {
-        self.server.state().limits
+        self.limits.unwrap_or_else(|| self.server.state().limits)
     }
 
     fn throttled_for(&self) -> Duration {

@@ -11,7 +11,7 @@ use lock_core::Result;
 use lock_core::backend::ProviderInfo;
 use lock_core::clock::{Clock, TokioClock};
 use lock_register::{
-    Batches, Changes, Found, Register, RegisterProvider, Replacement, Time, Watch, Write,
+    Batches, Changes, Found, Limits, Register, RegisterProvider, Replacement, Time, Watch, Write,
 };
 use tokio::sync::watch;
 
@@ -23,6 +23,7 @@ pub(crate) struct Memory {
     records: Mutex<HashMap<String, (u64, Vec<u8>)>>,
     /// Announces the writes to each watched record, if the store has a watch.
     watched: Option<Mutex<HashMap<String, watch::Sender<()>>>>,
+    limits: Limits,
 }
 
 #[async_trait]
@@ -48,6 +49,10 @@ impl Register for Memory {
 
     fn version_of(&self, write: Write<'_>) -> Option<u64> {
         Some(write.nonce)
+    }
+
+    fn limits(&self) -> Limits {
+        self.limits
     }
 
     fn as_batches(&self) -> Option<&dyn Batches<u64>> {
@@ -92,14 +97,25 @@ impl Batches<u64> for Memory {
 }
 
 impl Memory {
+    fn plain(clock: &TokioClock, day: Duration) -> Self {
+        let limits = Limits::default();
+        Self { clock: *clock, day, records: Mutex::default(), watched: None, limits }
+    }
+
     pub(crate) fn new(clock: &TokioClock, day: Duration) -> Arc<Self> {
-        Arc::new(Self { clock: *clock, day, records: Mutex::default(), watched: None })
+        Arc::new(Self::plain(clock, day))
     }
 
     pub(crate) fn with_watch(clock: &TokioClock, day: Duration) -> Arc<Self> {
-        let records = Mutex::default();
-        let watched = Some(Mutex::default());
-        Arc::new(Self { clock: *clock, day, records, watched })
+        Arc::new(Self { watched: Some(Mutex::default()), ..Self::plain(clock, day) })
+    }
+
+    /// Its requests take no time, so they need no record locks.
+    pub(crate) fn cheap(clock: &TokioClock, day: Duration) -> Arc<Self> {
+        Arc::new(Self {
+            limits: Limits::default().with_cheap_requests(),
+            ..Self::plain(clock, day)
+        })
     }
 
     /// Connects to the register.

@@ -1,0 +1,104 @@
+//! Many clients on one key of a store like MySQL, whose writers line up for a record's lock.
+
+use std::time::Duration;
+
+use lock_core::LockClient;
+use lock_core::backend::Mode;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::api::{ms, secs};
+use crate::server::Server;
+
+/// Starts clients with a round trip of 10 ms, which each hold `k` once.
+fn crowd(server: &Server, clients: usize, mode: Mode) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    for _ in 0..clients {
+        let lock = server.queueing_client(10).lock("k");
+        let lock = if mode == Mode::Shared { lock.shared() } else { lock };
+        tasks.spawn(async { lock.run(async |_| sleep(ms(20)).await).await.unwrap() });
+    }
+    tasks
+}
+
+async fn places(locks: &LockClient) -> usize {
+    locks.inspect("k").await.unwrap().waiting().unwrap()
+}
+
+/// A line of a hundred would outlast MySQL's lock timeout of a second.
+#[tokio::test(start_paused = true)]
+async fn crowd_does_not_line_up_in_the_server() {
+    for mode in [Mode::Exclusive, Mode::Shared] {
+        fastrand::seed(1);
+        let server = Server::cheap();
+        crowd(&server, 200, mode).join_all().await;
+        let longest = server.state().longest_lock_wait;
+        assert!(longest <= ms(100), "{mode}: a request has waited for {longest:?}");
+    }
+}
+
+/// Covers G6.
+#[tokio::test(start_paused = true)]
+async fn holder_is_not_delayed_by_a_crowd_that_arrives_or_leaves() {
+    fastrand::seed(1);
+    let server = Server::cheap();
+    let guard = server.queueing_client(10).lock("k").ttl(ms(600)).acquire().await.unwrap();
+
+    let mut waiters = JoinSet::new();
+    for _ in 0..200 {
+        waiters.spawn(server.queueing_client(10).lock("k").wait_at_most(secs(5)).acquire());
+    }
+    let results = waiters.join_all().await;
+    assert!(results.iter().all(|one| one.as_ref().is_err_and(|error| error.is_timed_out())));
+
+    let began = Instant::now();
+    guard.release().await.unwrap();
+    assert!(began.elapsed() <= ms(100), "{:?}", began.elapsed());
+}
+
+/// Covers M3.
+#[tokio::test(start_paused = true)]
+async fn distant_client_gets_a_place_while_a_crowd_arrives() {
+    fastrand::seed(1);
+    let server = Server::cheap();
+    let locks = server.queueing_client(0);
+    let _holder = locks.lock("k").acquire().await.unwrap();
+    let _crowd = crowd(&server, 100, Mode::Exclusive);
+    let _distant = tokio::spawn(server.queueing_client(200).lock("k").acquire());
+    sleep(secs(8)).await;
+    assert_eq!(places(&locks).await, 101);
+}
+
+/// Its waiters extend their places all the while.
+///
+/// Covers M3.
+#[tokio::test(start_paused = true)]
+async fn full_queue_keeps_its_places_during_a_long_hold() {
+    fastrand::seed(1);
+    let server = Server::cheap();
+    let locks = server.queueing_client(0);
+    let _holder = locks.lock("k").acquire().await.unwrap();
+    let _crowd = crowd(&server, 128, Mode::Exclusive);
+    sleep(secs(10)).await;
+
+    let order = server.queued_owners();
+    assert_eq!(order.len(), 128);
+    sleep(secs(40)).await;
+    assert_eq!(server.queued_owners(), order);
+}
+
+/// The attempt is refused at first, but must not put that down to contention for ever.
+///
+/// Covers W3.
+#[tokio::test(start_paused = true)]
+async fn blocked_record_is_reported_as_an_outage() {
+    let server = Server::cheap();
+    let _reader =
+        server.queueing_client(0).lock("k").shared().no_renewal().acquire().await.unwrap();
+    let _operator = server.lock_rows().await;
+
+    let began = Instant::now();
+    let error = server.queueing_client(2).lock("k").shared().acquire().await.unwrap_err();
+    assert!(error.is_unavailable(), "{error:#}");
+    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+}

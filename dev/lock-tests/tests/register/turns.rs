@@ -1,0 +1,123 @@
+//! What taking turns costs on a store with cheap requests.
+
+use std::time::Duration;
+
+use lock_core::backend::{Attempt, Claim, Mode, Release};
+use lock_core::{Backoff, Capability, LockClient, LockProvider as _};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::api::{ms, secs};
+use crate::server::{Client, Server, TTL};
+
+/// Lets tasks loop on `k` for a second, and returns the turns of each.
+async fn take_turns(tasks: impl IntoIterator<Item = LockClient>, hold: Duration) -> Vec<usize> {
+    let end = Instant::now() + secs(1);
+    let mut loops = JoinSet::new();
+    for locks in tasks {
+        loops.spawn(async move {
+            let mut turns = 0;
+            while Instant::now() < end {
+                locks.lock("k").run(async |_| sleep(hold).await).await.unwrap();
+                turns += 1;
+            }
+            turns
+        });
+    }
+    loops.join_all().await
+}
+
+fn queueing(client: &Client) -> LockClient {
+    LockClient::new(client.provider.clone().with_queue())
+}
+
+#[tokio::test]
+async fn only_a_queue_with_cheap_requests_hands_over() {
+    let hands_over = |locks: LockClient| locks.capabilities().has(Capability::HandOver);
+    assert!(hands_over(Server::cheap().queueing_client(0)));
+    assert!(!hands_over(LockClient::new(Server::cheap().connect(0).provider)));
+    assert!(!hands_over(Server::start().queueing_client(0)));
+}
+
+/// Covers M3.
+#[tokio::test(start_paused = true)]
+async fn two_busy_processes_write_less_than_twice_per_turn_and_neither_starves() {
+    fastrand::seed(1);
+    let server = Server::cheap();
+    let processes = [server.queueing_client(2), server.queueing_client(2)];
+    let turns = take_turns(processes.iter().cycle().take(16).cloned(), ms(0)).await;
+
+    let total: usize = turns.iter().sum();
+    assert!(server.state().writes * 10 <= total * 17, "{} for {total}", server.state().writes);
+    assert!(turns.iter().all(|one| one * 32 >= total), "{turns:?}");
+}
+
+/// The waiter's own attempt has only read the record, and yet its release must write.
+///
+/// Covers G4.
+#[tokio::test(start_paused = true)]
+async fn waiter_that_was_handed_the_key_releases_it() {
+    let provider = Server::cheap().connect(2).provider.with_queue();
+    let claims = [(); 2].map(|()| Claim::mint("k", TTL).unwrap());
+    let [holder, waiter] = claims.clone().map(|claim| provider.lock(claim));
+    assert!(matches!(holder.try_acquire().await, Ok(Attempt::Granted(_))));
+    assert!(matches!(waiter.try_acquire().await, Ok(Attempt::Held(_))));
+    let _ = holder.as_hand_over().unwrap().hand_over(&claims[1]).await.unwrap();
+    assert_eq!(waiter.release().await.unwrap(), Release::Released);
+}
+
+#[tokio::test(start_paused = true)]
+async fn head_of_a_quick_queue_does_not_sleep_for_five_milliseconds() {
+    for processes in [2, 3] {
+        let server = Server::cheap();
+        let turns = take_turns((0..processes).map(|_| server.queueing_client(0)), ms(1)).await;
+        assert!(turns.iter().sum::<usize>() >= 450, "{turns:?}");
+    }
+}
+
+/// Covers W2.
+#[tokio::test(start_paused = true)]
+async fn waiter_for_a_long_hold_polls_no_more_often_than_on_other_stores() {
+    let mut reads = Vec::new();
+    for server in [Server::cheap(), Server::start()] {
+        let _holder = server.queueing_client(0).lock("k").acquire().await.unwrap();
+        let client = server.connect(0);
+        let lock = queueing(&client).lock("k").retry(Backoff::fixed(secs(2)));
+        timeout(secs(5), lock.acquire()).await.unwrap_err();
+        reads.push(client.take_calls().len());
+    }
+    assert!(reads[0] <= reads[1], "{reads:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_that_arrive_together_share_their_writes() {
+    let client = Server::cheap().connect(20);
+    let locks = queueing(&client);
+    let mut readers = JoinSet::new();
+    for _ in 0..16 {
+        readers.spawn(locks.lock("k").shared().run(async |_| sleep(ms(500)).await));
+    }
+    assert!(readers.join_all().await.iter().all(Result::is_ok));
+    assert_eq!(client.take_calls().len(), 8);
+}
+
+/// The second of three operations leads the group, and is cancelled at each moment in turn.
+///
+/// Covers E2, G4.
+#[tokio::test(start_paused = true)]
+async fn cancelled_leader_does_not_affect_the_rest_of_its_group() {
+    for cancelled_after in (1..90).step_by(4).map(ms) {
+        let provider = Server::cheap().connect(20).provider;
+        let reader = || provider.lock(Claim::mint("k", TTL).unwrap().with_mode(Mode::Shared));
+        let [first, leader, member] = [reader(), reader(), reader()];
+
+        let leading = timeout(cancelled_after, leader.try_acquire());
+        let (_, _, attempt) =
+            tokio::join!(biased; first.try_acquire(), leading, member.try_acquire());
+        assert!(matches!(attempt, Ok(Attempt::Granted(_))), "{cancelled_after:?}: {attempt:?}");
+
+        let leading = timeout(cancelled_after, leader.release());
+        let (_, _, release) = tokio::join!(biased; first.release(), leading, member.release());
+        assert!(matches!(release, Ok(Release::Released)), "{cancelled_after:?}: {release:?}");
+    }
+}

@@ -1,0 +1,192 @@
+//! Applies one transition: read the record, change it, and compare-and-swap the result.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use lock_core::backend::{Claim, Effect};
+use lock_core::{Error, ErrorKind, Result};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use crate::contract::register::{Change, Found, Register};
+use crate::contract::time::Time;
+use crate::ops::lock::RegisterLock;
+use crate::ops::pending::{PendingWrite, Swap};
+use crate::ops::plan::{Plan, Planned, plan};
+use crate::ops::queues::{Renewing, STALL_TIMEOUT};
+use crate::ops::race::{Backoff, Priority, Race};
+use crate::record::Record;
+use crate::record::transition::Step;
+
+impl<R: Register> RegisterLock<R> {
+    /// Waits for a turn, and then [applies](Self::apply) a transition.
+    pub(crate) async fn step<T: Clone + Send + 'static>(
+        &self,
+        priority: Priority,
+        step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>> + Clone + Send + 'static,
+    ) -> Result<T> {
+        let _turn = self.queues.of(priority).wait(STALL_TIMEOUT).await;
+        self.apply(priority, None, step).await
+    }
+
+    /// Applies a transition to the current record, and retries for as long as other writers win.
+    ///
+    /// The first try uses `remembered` in place of a read, unless it has to lock the record.
+    pub(crate) async fn apply<T: Clone + Send + 'static>(
+        &self,
+        priority: Priority,
+        mut remembered: Option<Found<R::Version>>,
+        step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>> + Clone + Send + 'static,
+    ) -> Result<T> {
+        let mut race = Race::new(priority);
+        race.locks = match priority {
+            // On a slow link, an attempt can time out before its second try.
+            Priority::Acquire => self.was_outraced.load(Ordering::Relaxed),
+            // Only the record shows whether a waiter that leaves has been granted the key.
+            Priority::Holder if self.traces.was_never_granted() => false,
+            _ => self.queues.take_exclusive_write(),
+        };
+        let mut pending = PendingWrite::new();
+
+        loop {
+            let started = Instant::now();
+            let since = self.shared.clock.now();
+            let renewing = (priority == Priority::Renewal).then(|| Renewing::begin(&self.queues));
+
+            // The store calls `change` with the record that it has read. What the transition
+            // decided comes back through the channel.
+            let (sender, receiver) = oneshot::channel();
+            let mut planned = Planned { receiver, traces: &self.traces };
+            let claim = self.claim.clone();
+            let step = step.clone();
+            let earlier = pending.clone();
+            let register = Arc::clone(&self.register);
+            let queues = Arc::clone(&self.queues);
+            let change = Change::new(move |found| {
+                queues.record_read(started.elapsed());
+                // Skip the write if the caller was cancelled during the read.
+                if sender.is_closed() {
+                    return None;
+                }
+                let decided = plan(&*register, earlier, &claim, race, found, since, step);
+                let (plan, new) = decided.unwrap_or_else(|error| (Plan::Return(Err(error)), None));
+                if new.is_some() {
+                    queues.last_write.set(None);
+                }
+                sender.send(plan).ok().and(new)
+            });
+            let change = if race.may_wait { change } else { change.without_waiting() };
+            let updated = self.update(race.locks, remembered.take(), change).await;
+
+            match (planned.take(), updated) {
+                (Some(Plan::Return(result)), _) => return result,
+                (Some(Plan::Concede(conceded)), _) => {
+                    race = conceded;
+                    pending = PendingWrite::new();
+                }
+                (Some(Plan::Write { nonce, result, creates, written, race: next }), updated) => {
+                    race = next;
+                    let is_refused = updated.as_ref().is_err_and(|error| self.is_refusal(error));
+                    let swap = match updated {
+                        Ok(true) => Swap::Written,
+                        Ok(false) => Swap::Changed,
+                        Err(_) if is_refused => Swap::Changed,
+                        Err(error) if error.effect() == Effect::NotApplied => return Err(error),
+                        Err(error) => Swap::Unknown(error.with_effect(Effect::Unknown)),
+                    };
+                    // Otherwise every impatient waiter in a crowd would have to write a tombstone.
+                    if matches!(swap, Swap::Changed) && !self.shared.may_resend {
+                        self.traces.record_failed_write();
+                    }
+                    let is_unknown = matches!(swap, Swap::Unknown(_));
+                    pending = PendingWrite::new();
+                    if let Some(result) = pending.swapped(nonce, result, swap) {
+                        self.queues.last_write.set(written.map(|written| *written));
+                        self.queues.refusals.store(0, Ordering::Relaxed);
+                        self.queues.record_latency(started.elapsed());
+                        self.queues.waiters.changed.notify_waiters();
+                        if creates {
+                            self.shared.sweeper.record_created(&self.register, &self.name);
+                        }
+                        return Ok(result);
+                    }
+
+                    if is_refused {
+                        self.back_off(&mut race, started.elapsed()).await;
+                        continue;
+                    }
+                    // The next read may show whether the write took effect.
+                    if is_unknown {
+                        continue;
+                    }
+                }
+                (None, Ok(false)) if race.locks && !race.may_wait => {
+                    self.back_off(&mut race, started.elapsed()).await;
+                    continue;
+                }
+                // The store hit a conflict while locking the record, before it could read it.
+                (None, Ok(false)) if race.locks => {}
+                // The record could not be read.
+                (None, updated) => {
+                    let effect =
+                        if pending.has_sent() { Effect::Unknown } else { Effect::NotApplied };
+                    let error = updated.err().unwrap_or_else(record_not_read);
+                    return Err(error.with_effect(effect));
+                }
+            }
+
+            // Another writer won the race.
+            if priority == Priority::Acquire {
+                self.queues.races_lost.fetch_add(1, Ordering::Relaxed);
+            }
+            let has_rival =
+                priority != Priority::Acquire && renewing.is_none_or(|one| one.is_alone());
+            if has_rival && race.may_wait {
+                self.queues.mark_contended();
+            }
+
+            let has_rival = has_rival || priority == Priority::Acquire;
+            if let Some(pause) = race.lose(has_rival, started.elapsed(), self.register.limits()) {
+                sleep(pause).await;
+            }
+        }
+    }
+
+    /// Returns whether a swap that may not wait has found the record locked.
+    fn is_refusal(&self, error: &Error) -> bool {
+        error.is_contended() && self.register.limits().has_cheap_requests()
+    }
+
+    /// Backs off from a locked record. That is no lost race, because there may be no rival.
+    async fn back_off(&self, race: &mut Race, took: Duration) {
+        let refusals = self.queues.refusals.fetch_add(1, Ordering::Relaxed);
+        match race.back_off(refusals, took) {
+            Backoff::Pause(pause) => sleep(pause).await,
+            Backoff::JoinAfter(pause) => self.queues.waiters.hold_off(pause),
+        }
+    }
+
+    /// Makes one try at changing the record.
+    async fn update(
+        &self,
+        exclusive: bool,
+        remembered: Option<Found<R::Version>>,
+        change: Change<R::Version>,
+    ) -> Result<bool> {
+        if exclusive {
+            return self.register.update_exclusive(&self.name, change).await;
+        }
+        let Some(found) = remembered else { return self.register.update(&self.name, change).await };
+        match change.apply(found) {
+            (version, Some(new)) => {
+                self.register.swap(&self.name, version.as_ref(), new.as_write()).await
+            }
+            (_, None) => Ok(true),
+        }
+    }
+}
+
+fn record_not_read() -> Error {
+    Error::new(ErrorKind::Unavailable, "the store returned without reading the record")
+}

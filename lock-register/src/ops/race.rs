@@ -1,0 +1,168 @@
+//! How an operation competes with other writers for a record.
+//!
+//! It begins with compare-and-swap. After losing, it locks the record, so that a distant client
+//! cannot lose for ever. Only a few holders wait for that lock in the store, however. Each lock is
+//! kept for a round trip, so a crowd of waiters would form a line that outlasts the server's lock
+//! timeout, with the holder's release at its end. All others are refused instead, back off in their
+//! clients, and read the record again.
+//!
+//! A swap would wait for the lock too, so theirs are refused as well. They do wait for a record that
+//! has stayed locked and unchanged, so that the store reports it as blocked.
+
+use std::time::Duration;
+
+use lock_core::backend::Claim;
+
+use crate::contract::limits::Limits;
+use crate::record::Record;
+use crate::record::wait_queue::CROWD;
+
+/// The longest backoff after a lost race, as a multiple of the time that one try takes.
+const MAX_BACKOFF: u32 = 32;
+
+/// The most that the first backoff after a refusal grows to with the latency, so that a distant
+/// client still gets enough tries. Each further refusal doubles it.
+const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+
+/// The longest of those backoffs within a request. A waiter still notices its grant in time.
+const MAX_PAUSE: Duration = Duration::from_millis(500);
+
+/// The longest backoff of a waiter that joins the queue. If one is longer than [`MAX_PAUSE`], the
+/// attempt ends without a place, so that the crowd's tries can thin out without timeouts.
+const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(4);
+
+/// After this many refusals, a record that does not change may be blocked by something else.
+const BLOCKED_AFTER: u32 = 5;
+
+/// How many of a key's readers or permits wait in the store to release it, and how many to confirm
+/// a grant.
+const MAX_WAITING_HOLDERS: usize = 8;
+
+/// An operation's priority under contention. Held locks depend on renewals and releases, so
+/// acquisitions back off for longer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Priority {
+    Renewal,
+    /// A release, a hand-over or a raise.
+    Holder,
+    Revocation,
+    Acquire,
+}
+
+impl Priority {
+    /// Returns the delay after a lost race, given the number of earlier losses and how long the
+    /// attempt took.
+    pub(crate) fn backoff(self, races: u32, elapsed: Duration) -> Duration {
+        let factor = 2_u32.saturating_pow(races).min(MAX_BACKOFF);
+        let max = match self {
+            Self::Acquire => one_try(elapsed) * factor,
+            _ if races == 0 => return Duration::ZERO,
+            // A longer pause would spend the request's timeout on sleep instead of on tries.
+            // All have the same limit, or releases would crowd out renewals.
+            Self::Renewal | Self::Holder | Self::Revocation => one_try(elapsed) / 2,
+        };
+        max.mul_f64(fastrand::f64())
+    }
+}
+
+/// How a try writes the record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tactic {
+    Write,
+    /// The swap fails if the record is locked, instead of waiting.
+    WriteUnlessLocked,
+    /// A swap would probably lose, so the next try locks the record instead.
+    Concede,
+}
+
+/// What follows a refusal.
+pub(crate) enum Backoff {
+    Pause(Duration),
+    /// The attempt goes on at once, but no waiter joins the queue for this long.
+    JoinAfter(Duration),
+}
+
+/// What one operation knows about its rivals.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Race {
+    pub(crate) priority: Priority,
+    /// Whether the next try locks the record.
+    pub(crate) locks: bool,
+    /// Whether it may wait for that lock in the store.
+    pub(crate) may_wait: bool,
+    /// Whether its write takes a place in the queue, which can be put off.
+    pub(crate) joins: bool,
+    /// The nonce of the record that was read last.
+    seen: Option<u64>,
+    /// The races lost since the last refusal.
+    losses: u32,
+    refusals: u32,
+}
+
+impl Race {
+    pub(crate) fn new(priority: Priority) -> Self {
+        let may_wait = priority != Priority::Acquire;
+        Self { priority, locks: false, may_wait, joins: false, seen: None, losses: 0, refusals: 0 }
+    }
+
+    /// Learns from a record that has been read, and decides how to write it.
+    pub(crate) fn observe(&mut self, claim: &Claim, record: &Record, limits: Limits) -> Tactic {
+        self.may_wait = matches!(self.priority, Priority::Renewal | Priority::Revocation)
+            || is_among_first_holders(claim, record);
+        let before = self.seen.replace(record.nonce);
+        if self.locks || self.may_wait || !limits.has_cheap_requests() {
+            return Tactic::Write;
+        }
+
+        match before {
+            Some(before) if before != record.nonce => Tactic::Concede,
+            Some(_) if self.refusals >= BLOCKED_AFTER => Tactic::Write,
+            None if record.queue.places().len() >= CROWD => Tactic::Concede,
+            // An uncontended acquisition takes the store's fastest path.
+            None if record.holders.is_empty() => Tactic::Write,
+            _ => Tactic::WriteUnlessLocked,
+        }
+    }
+
+    /// Records that another writer has won, and returns the pause before the next try.
+    pub(crate) fn lose(
+        &mut self,
+        has_rival: bool,
+        took: Duration,
+        limits: Limits,
+    ) -> Option<Duration> {
+        let losses = self.losses;
+        self.losses += 1;
+        self.locks = has_rival || losses > 0;
+        // A try that locks the record cannot lose, so a distant client need not wait for it.
+        (losses > 0 || !limits.has_record_locks()).then(|| self.priority.backoff(losses, took))
+    }
+
+    /// Records that the record was locked, and decides when to read it again. `refusals` counts the
+    /// earlier ones since this provider last wrote it.
+    pub(crate) fn back_off(&mut self, refusals: u32, took: Duration) -> Backoff {
+        self.refusals += 1;
+        self.losses = 0;
+        self.locks = false;
+
+        let max = one_try(took).min(FIRST_BACKOFF).saturating_mul(2_u32.saturating_pow(refusals));
+        match self.joins && max > MAX_PAUSE {
+            true => {
+                Backoff::JoinAfter(max.min(MAX_JOIN_BACKOFF).mul_f64(0.25 + 0.75 * fastrand::f64()))
+            }
+            false => Backoff::Pause(max.min(MAX_PAUSE).mul_f64(fastrand::f64())),
+        }
+    }
+}
+
+/// Returns whether a claim has one of the first confirmed leases, or one of the first unconfirmed.
+fn is_among_first_holders(claim: &Claim, record: &Record) -> bool {
+    let owner = claim.owner_token().expose();
+    let Some(own) = record.holders.iter().find(|lease| lease.owner == owner) else { return false };
+    let alike = record.holders.iter().filter(|one| one.offered.is_some() == own.offered.is_some());
+    alike.take(MAX_WAITING_HOLDERS).any(|lease| lease.owner == owner)
+}
+
+fn one_try(elapsed: Duration) -> Duration {
+    elapsed.max(Duration::from_millis(1))
+}
