@@ -18,6 +18,7 @@ mod store;
 mod table;
 mod team;
 mod turn;
+mod turns;
 mod worker;
 
 use std::env;
@@ -34,6 +35,7 @@ or `1ms`.
 
 commands:
   one-key          how PostgreSQL slows down with the readers and processes of one key
+  turns            turns per second on one key of MySQL and SQLite, and what each costs
   instructions     client instructions per cycle on memory:// and Redis, counted by callgrind
   burst            the time for 5,000 simultaneous jobs on Redis and PostgreSQL
   lockctl          the time, memory and size of `lockctl run`, next to `flock`
@@ -88,6 +90,7 @@ fn main() -> Result<()> {
     }
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["one-key"] => one_key::run(&options),
+        ["turns"] => turns::run(&options),
         ["instructions"] => instructions::run(&options),
         ["burst"] => burst::run(&options),
         ["lockctl" | "clean-build"] if options.builds.len() > 1 => {

@@ -6,6 +6,7 @@
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::num::NonZero;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,6 +17,13 @@ use crate::stats::median;
 
 const DELAY: Duration = Duration::from_millis(1);
 const HOST: &str = "127.0.0.1:";
+
+static REQUESTS: AtomicU32 = AtomicU32::new(0);
+
+/// Counts the messages that clients have sent through any relay.
+pub(crate) fn requests() -> u32 {
+    REQUESTS.load(Ordering::Relaxed)
+}
 
 /// Starts a relay for every server in a URL, and returns the URL that goes through them.
 pub(crate) fn reroute(url: &str) -> Result<String> {
@@ -83,7 +91,10 @@ fn start(server_port: u16) -> Result<u16> {
                 }
                 client.shutdown(Shutdown::Both)
             });
-            for_each_chunk(client, |chunk| write(server, chunk));
+            for_each_chunk(client, |chunk| {
+                REQUESTS.fetch_add(1, Ordering::Relaxed);
+                write(server, chunk)
+            });
             server.shutdown(Shutdown::Both)
         })
     })

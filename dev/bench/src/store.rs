@@ -130,7 +130,7 @@ pub(crate) fn start_postgres(setting: &str) -> Server {
     Server { url, version: Some(version), _running: Box::new(server) }
 }
 
-fn start_mysql() -> Server {
+pub(crate) fn start_mysql() -> Server {
     // Restores the server's defaults, which the test harness relaxes.
     let server = mysql::Server::with(&["--innodb-flush-log-at-trx-commit=1", "--sync-binlog=1"]);
     let product = if server.is_mariadb() { "MariaDB" } else { "MySQL" };
