@@ -11,6 +11,7 @@ mod ops;
 mod provider;
 mod record;
 mod waiters;
+mod watched;
 
 pub use config::EtcdConfig;
 pub use factory::{EtcdFactory, factory};

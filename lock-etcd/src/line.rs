@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use lock_core::backend::Mode;
 
-use crate::net::proto::{Event, KeyValue};
+use crate::net::proto::KeyValue;
 use crate::net::txn::Span;
 use crate::record::{Hold, Record};
 
@@ -15,7 +15,7 @@ use crate::record::{Hold, Record};
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) key: Bytes,
-    created: i64,
+    pub(crate) created: i64,
     pub(crate) modified: i64,
     pub(crate) lease: i64,
     /// `None` if another program wrote the key.
@@ -75,31 +75,16 @@ pub(crate) struct Line {
 impl Line {
     pub(crate) fn new(span: &Span, revision: i64, kvs: Vec<KeyValue>) -> Self {
         let mut line = Self { revision, ..Self::default() };
-        kvs.into_iter().for_each(|kv| line.insert(span, kv));
+        line.entries = kvs.into_iter().filter_map(|kv| line.entry(span, kv)).collect();
         line.entries.sort_by_key(|entry| entry.created);
         line
     }
 
-    /// Applies the events of a watch, except those that the line already reflects.
-    pub(crate) fn apply(&mut self, span: &Span, events: Vec<Event>) {
-        let known = self.revision;
-        for Event { is_delete, kv } in events {
-            if kv.mod_revision > known {
-                self.revision = kv.mod_revision;
-                self.entries.retain(|entry| entry.key != kv.key);
-                if !is_delete {
-                    self.insert(span, kv);
-                }
-            }
-        }
-        self.entries.sort_by_key(|entry| entry.created);
-    }
-
-    fn insert(&mut self, span: &Span, kv: KeyValue) {
-        match kv.key.get(span.start.len()..).is_some_and(|name| !name.contains(&b'/')) {
-            true => self.entries.push(Entry::new(kv)),
-            false => self.has_nested = true,
-        }
+    /// Returns the entry for a key in the range, unless that key is nested.
+    pub(crate) fn entry(&mut self, span: &Span, kv: KeyValue) -> Option<Entry> {
+        let is_own = kv.key.get(span.start.len()..).is_some_and(|name| !name.contains(&b'/'));
+        self.has_nested |= !is_own;
+        is_own.then(|| Entry::new(kv))
     }
 
     pub(crate) fn position(&self, claim: &Span) -> Option<usize> {

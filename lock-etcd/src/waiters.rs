@@ -21,6 +21,7 @@ use crate::line::{Entry, Line};
 use crate::net::proto::Txn;
 use crate::net::txn::Span;
 use crate::net::{Client, Watcher};
+use crate::watched::Watched;
 
 /// The TTL of a place in the queue, in seconds. It limits how long a dead waiter can block
 /// attempts that do not wait.
@@ -50,7 +51,7 @@ struct Followed {
     /// The subscriptions, by the key of their claim.
     waiters: HashMap<Bytes, Waiter>,
     /// What the watch has reported so far, which may be out of date.
-    line: Line,
+    watched: Watched,
 }
 
 struct Waiter {
@@ -78,7 +79,12 @@ impl Waiters {
         let waiter = Waiter { signals, mode, has_entry: false };
         let known = all.iter().position(|followed| followed.runtime == runtime);
         if known.is_none() {
-            all.push(Followed { runtime, task, waiters: HashMap::new(), line: Line::default() });
+            all.push(Followed {
+                runtime,
+                task,
+                waiters: HashMap::new(),
+                watched: Watched::default(),
+            });
         }
         let index = known.unwrap_or(all.len() - 1);
         all[index].waiters.insert(claim.start.clone(), waiter);
@@ -107,7 +113,7 @@ impl Waiters {
     /// Returns the line as last seen, if the claim was due in it.
     pub(crate) fn line_if_due(&self, span: &Span, claim: &Span) -> Option<Line> {
         let lines = locked(&self.lines);
-        let line = &lines.get(span)?.iter().find(|followed| followed.serves(claim))?.line;
+        let line = lines.get(span)?.iter().find(|followed| followed.serves(claim))?.watched.line();
         let index = line.position(claim)?;
         (line.entries[index].is_waiting() && index < line.admitted()).then(|| line.clone())
     }
@@ -121,13 +127,12 @@ impl Followed {
     /// Signals the waiters that should make an attempt. Returns the waiters of any client that
     /// have yet to confirm their grants, and whether one of ours is queued behind them.
     fn notify(&mut self) -> (Vec<Entry>, bool) {
-        let line = &self.line;
-        let admitted = self.line.admitted();
+        let line = self.watched.line();
+        let admitted = line.admitted();
         let mut is_blocked = false;
-        let positions: HashMap<_, _> = line.entries.iter().map(|e| &e.key).zip(0..).collect();
 
         for (key, waiter) in &mut self.waiters {
-            let position = positions.get(key).copied();
+            let position = self.watched.position(key);
             let had_entry = std::mem::replace(&mut waiter.has_entry, position.is_some());
             match position {
                 Some(index) if index >= admitted => is_blocked = true,
@@ -212,19 +217,19 @@ impl Follower {
             return limited(&SystemClock, WATCH_TIMEOUT, self.read()).await;
         };
         let events = watcher.next().await?;
-        Ok(self.update(|line| line.apply(&self.span, events)))
+        Ok(self.update(|watched| watched.apply(&self.span, events)))
     }
 
     async fn read(&self) -> Result<(Vec<Entry>, bool)> {
         let read = self.client.read(self.span.range()).await?;
         let line = Line::new(&self.span, read.header.revision, read.kvs);
-        Ok(self.update(|known| *known = line))
+        Ok(self.update(|known| *known = Watched::new(line)))
     }
 
-    fn update(&self, change: impl FnOnce(&mut Line)) -> (Vec<Entry>, bool) {
+    fn update(&self, change: impl FnOnce(&mut Watched)) -> (Vec<Entry>, bool) {
         let mut lines = locked(&self.waiters.lines);
         let Some(followed) = self.find(&mut lines) else { return Default::default() };
-        change(&mut followed.line);
+        change(&mut followed.watched);
         followed.notify()
     }
 
@@ -251,7 +256,8 @@ impl Follower {
         for tick in 1_u64.. {
             sleep(TICK).await;
             let mut lines = locked(&self.waiters.lines);
-            let Some(Followed { waiters, line, .. }) = self.find(&mut lines) else { return };
+            let Some(Followed { waiters, watched, .. }) = self.find(&mut lines) else { return };
+            let line = watched.line();
 
             let mut kept = Vec::new();
             let mut abandoned = Vec::new();
