@@ -211,7 +211,8 @@ impl Register for Table {
 
     async fn swap(&self, name: &str, expected: Option<&u64>, new: Write<'_>) -> Result<bool> {
         let write = swap_statement(name, expected.copied(), new);
-        if new.may_wait || self.nowait.is_unsupported() {
+        // Locking a missing row would lock its gap, and concurrent inserts could then deadlock.
+        if new.may_wait || expected.is_none() || self.nowait.is_unsupported() {
             return self.write(Row::Written(name), write, 1).await;
         }
 

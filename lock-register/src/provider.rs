@@ -115,6 +115,9 @@ impl<R: Register> RegisterProvider<R> {
     /// halves for each further dead process, and after four the live waiters queue up afresh. A
     /// newcomer discards a queue that has not reacted to the end of a lease for three seconds.
     ///
+    /// MySQL and SQLite differ in three ways. Their places expire after 12 seconds, their polls
+    /// follow the pace of the queue, and they also have [`Capability::HandOver`].
+    ///
     /// **Enable this for all clients of a store, or for none.** Mixing them is safe, but those that
     /// do not queue get a key only when nobody is waiting for it.
     #[must_use]

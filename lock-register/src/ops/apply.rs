@@ -47,6 +47,7 @@ impl<R: Register> RegisterLock<R> {
             Priority::Holder if self.traces.was_never_granted() => false,
             _ => self.queues.take_exclusive_write(),
         };
+        race.is_wary = self.queues.refusals.load(Ordering::Relaxed) > 0;
         let mut pending = PendingWrite::new();
 
         loop {
@@ -92,7 +93,11 @@ impl<R: Register> RegisterLock<R> {
                         Ok(true) => Swap::Written,
                         Ok(false) => Swap::Changed,
                         Err(_) if is_refused => Swap::Changed,
-                        Err(error) if error.effect() == Effect::NotApplied => return Err(error),
+                        Err(error) if error.effect() == Effect::NotApplied => {
+                            // It may have timed out in a line, which the next try must not join.
+                            self.queues.refusals.fetch_add(1, Ordering::Relaxed);
+                            return Err(error);
+                        }
                         Err(error) => Swap::Unknown(error.with_effect(Effect::Unknown)),
                     };
                     // Otherwise every impatient waiter in a crowd would have to write a tombstone.

@@ -2,7 +2,7 @@
 
 use lock_core::backend::{Claim, Effect};
 use lock_core::clock::Moment;
-use lock_core::{Error, Result};
+use lock_core::{Error, ErrorKind, Result};
 use tokio::sync::oneshot;
 
 use crate::contract::register::{Found, NewRecord, Register};
@@ -84,8 +84,14 @@ pub(crate) fn plan<R: Register, T: Clone>(
     }
 
     race.joins = !was_queued && record.queue.contains(claim.owner_token().expose());
-    if tactic == Tactic::Concede {
-        return Ok((Plan::Concede(race), None));
+    match tactic {
+        Tactic::Write | Tactic::WriteUnlessLocked => {}
+        Tactic::Concede => return Ok((Plan::Concede(race), None)),
+        Tactic::GiveUp => {
+            let message = "the key's record cannot be written; an open transaction, a schema change \
+                           or a backup has locked it";
+            return Err(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied));
+        }
     }
 
     // New holders leave room for tombstones, and both leave room for renewals and releases.

@@ -6,12 +6,13 @@
 //! timeout, with the holder's release at its end. All others are refused instead, back off in their
 //! clients, and read the record again.
 //!
-//! A swap would wait for the lock too, so theirs are refused as well. They do wait for a record that
-//! has stayed locked and unchanged, so that the store reports it as blocked.
+//! A swap would wait for the lock too, so theirs are refused as well, except for the first one on a
+//! free key.
 
 use std::time::Duration;
 
 use lock_core::backend::Claim;
+use tokio::time::Instant;
 
 use crate::contract::limits::Limits;
 use crate::record::Record;
@@ -31,8 +32,9 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 /// attempt ends without a place, so that the crowd's tries can thin out without timeouts.
 const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(4);
 
-/// After this many refusals, a record that does not change may be blocked by something else.
-const BLOCKED_AFTER: u32 = 5;
+/// A record that stays locked and unchanged for this long is blocked by something other than a
+/// rival, whose lock the server would have ended by then.
+const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 
 /// How many of a key's readers or permits wait in the store to release it, and how many to confirm
 /// a grant.
@@ -73,6 +75,8 @@ pub(crate) enum Tactic {
     WriteUnlessLocked,
     /// A swap would probably lose, so the next try locks the record instead.
     Concede,
+    /// The operation fails, because the record is blocked.
+    GiveUp,
 }
 
 /// What follows a refusal.
@@ -96,13 +100,25 @@ pub(crate) struct Race {
     seen: Option<u64>,
     /// The races lost since the last refusal.
     losses: u32,
-    refusals: u32,
+    /// Whether the record has been found locked, even by an earlier operation.
+    pub(crate) is_wary: bool,
+    /// When the version that was read last was first found locked.
+    locked_since: Option<Instant>,
 }
 
 impl Race {
     pub(crate) fn new(priority: Priority) -> Self {
         let may_wait = priority != Priority::Acquire;
-        Self { priority, locks: false, may_wait, joins: false, seen: None, losses: 0, refusals: 0 }
+        Self {
+            priority,
+            locks: false,
+            may_wait,
+            joins: false,
+            seen: None,
+            losses: 0,
+            is_wary: false,
+            locked_since: None,
+        }
     }
 
     /// Learns from a record that has been read, and decides how to write it.
@@ -110,16 +126,21 @@ impl Race {
         self.may_wait = matches!(self.priority, Priority::Renewal | Priority::Revocation)
             || is_among_first_holders(claim, record);
         let before = self.seen.replace(record.nonce);
+        if before != self.seen {
+            self.locked_since = None;
+        }
         if self.locks || self.may_wait || !limits.has_cheap_requests() {
             return Tactic::Write;
         }
 
         match before {
             Some(before) if before != record.nonce => Tactic::Concede,
-            Some(_) if self.refusals >= BLOCKED_AFTER => Tactic::Write,
+            Some(_) if self.locked_since.is_some_and(|since| since.elapsed() >= BLOCKED_AFTER) => {
+                Tactic::GiveUp
+            }
             None if record.queue.places().len() >= CROWD => Tactic::Concede,
             // An uncontended acquisition takes the store's fastest path.
-            None if record.holders.is_empty() => Tactic::Write,
+            None if record.holders.is_empty() && !self.is_wary => Tactic::Write,
             _ => Tactic::WriteUnlessLocked,
         }
     }
@@ -141,7 +162,7 @@ impl Race {
     /// Records that the record was locked, and decides when to read it again. `refusals` counts the
     /// earlier ones since this provider last wrote it.
     pub(crate) fn back_off(&mut self, refusals: u32, took: Duration) -> Backoff {
-        self.refusals += 1;
+        self.locked_since.get_or_insert_with(Instant::now);
         self.losses = 0;
         self.locks = false;
 
