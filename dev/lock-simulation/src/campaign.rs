@@ -14,7 +14,7 @@ use crate::shrink::shrink;
 const CONTEXT: usize = 80;
 
 /// The faults and rare paths that a campaign of any size should reach.
-const EXPECTED: [&str; 44] = [
+const EXPECTED: [&str; 47] = [
     "aimed fault",
     "attempt stopped by a tombstone",
     "backend panic",
@@ -42,13 +42,16 @@ const EXPECTED: [&str; 44] = [
     "paused job",
     "raised token",
     "redeemed ticket",
+    "refused record lock",
     "rejected login",
     "replayed response",
     "requested attempt",
     "return to a snapshot",
     "revocation",
     "run with a change of TTL beside a late renewal",
+    "run with a hand-over to a waiter on a register",
     "run with an operator who races a replica",
+    "run with attempts that share a write",
     "run with holders that share a write",
     "set of permits",
     "skipped batch member",

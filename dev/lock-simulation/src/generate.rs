@@ -94,7 +94,15 @@ fn setup(seed: u64, rng: &mut Rng) -> Setup {
         _ => {
             let [queue, watch, batches, exclusive] = [(); 4].map(|()| rng.bool());
             let whole_seconds = one_in(rng, 3);
-            Store::Register(RegisterSetup { queue, watch, batches, exclusive, whole_seconds })
+            let cheap = exclusive && !whole_seconds;
+            Store::Register(RegisterSetup {
+                queue,
+                watch,
+                batches,
+                exclusive,
+                cheap,
+                whole_seconds,
+            })
         }
     };
     let mut setup = Setup {

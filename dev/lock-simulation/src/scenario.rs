@@ -84,6 +84,9 @@ pub(crate) struct RegisterSetup {
     pub(crate) batches: bool,
     /// Whether the store implements `update_exclusive`.
     pub(crate) exclusive: bool,
+    /// Whether it also declares cheap requests and refuses locked records, as MySQL does.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) cheap: bool,
     /// Whether its only clock is an HTTP `Date` header.
     pub(crate) whole_seconds: bool,
 }

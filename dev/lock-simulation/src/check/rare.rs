@@ -7,9 +7,13 @@ use crate::scenario::Store;
 /// Returns the names of those that occurred in a run.
 pub(super) fn find(facts: &Facts<'_>) -> Vec<&'static str> {
     let is_register = matches!(facts.setup.store, Store::Register(_));
+    let is_cheap = matches!(facts.setup.store, Store::Register(setup) if setup.cheap);
+    let is_shared_attempt = |request: &&Request| request.is_attempt() && !request.is_exclusive;
     let all = [
+        ("run with a hand-over to a waiter on a register", is_cheap && has_served_waiter(facts)),
+        ("run with attempts that share a write", is_cheap && overlap(facts, is_shared_attempt)),
         ("run with a change of TTL beside a late renewal", has_change_beside_late_renewal(facts)),
-        ("run with holders that share a write", is_register && has_concurrent_renewals(facts)),
+        ("run with holders that share a write", is_register && overlap(facts, is_renewal)),
         ("run with an operator who races a replica", has_racing_operator(facts)),
     ];
     all.into_iter().filter_map(|(what, has_occurred)| has_occurred.then_some(what)).collect()
@@ -30,11 +34,20 @@ fn has_change_beside_late_renewal(facts: &Facts<'_>) -> bool {
     })
 }
 
-/// Whether a process renewed two leases of one key at the same time.
-fn has_concurrent_renewals(facts: &Facts<'_>) -> bool {
+/// Whether a hand-over went to an owner that had asked for the key, unlike a ticket's.
+fn has_served_waiter(facts: &Facts<'_>) -> bool {
+    let requests = facts.history.requests.values().flatten();
+    let received = requests.filter(|one| one.verb == Verb::Receive && one.answer == Answer::Yes);
+    received
+        .filter_map(|one| one.owner)
+        .any(|owner| facts.requests_of(owner).any(|one| one.verb == Verb::Enqueue))
+}
+
+/// Whether a process made such requests for two owners of one key at the same time.
+fn overlap(facts: &Facts<'_>, is_counted: fn(&&Request) -> bool) -> bool {
     facts.history.requests.values().any(|requests| {
-        let renewals = requests.iter().filter(is_renewal);
-        renewals.clone().zip(renewals.skip(1)).any(|(earlier, later)| {
+        let counted = requests.iter().filter(is_counted);
+        counted.clone().zip(counted.skip(1)).any(|(earlier, later)| {
             earlier.process == later.process
                 && earlier.owner != later.owner
                 && earlier.ended > later.began

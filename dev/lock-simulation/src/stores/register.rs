@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use lock_core::backend::{Inspect as _, ProviderInfo, async_trait};
 use lock_core::{Error, ErrorKind, LockKey, Occupancy, Result};
@@ -22,11 +23,16 @@ use crate::world::{START, date};
 /// Each record's version and content, by name.
 pub(super) type Records = BTreeMap<String, (u64, Vec<u8>)>;
 
+/// The server ends a transaction whose client has stalled for this long.
+const LONGEST_TRANSACTION: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub(super) struct Server {
     setup: RegisterSetup,
     start: Instant,
     records: Mutex<Records>,
+    /// Until when each record is locked by a transaction. Only requests that may not wait notice.
+    locked_until: Mutex<BTreeMap<String, Instant>>,
     changed: Notify,
 }
 
@@ -34,7 +40,13 @@ impl Server {
     pub(super) fn new(setup: RegisterSetup) -> Arc<Self> {
         let records = Mutex::default();
         let changed = Notify::new();
-        Arc::new(Self { setup, start: Instant::now(), records, changed })
+        Arc::new(Self {
+            setup,
+            start: Instant::now(),
+            records,
+            locked_until: Mutex::default(),
+            changed,
+        })
     }
 
     pub(super) fn snapshot(&self) -> Records {
@@ -111,11 +123,26 @@ impl fmt::Debug for Swapped {
 fn write(link: &Link, name: &str, expected: Option<u64>, record: &[u8], version: u64) -> Swapped {
     let swapped = link.node().register().write(name, expected, record, version);
     if swapped.0.is_none() {
-        let world = link.world();
-        world.count("write conflict");
-        world.history().conflicts.push((link.process.id, Keys::of(name), world.now()));
+        record_conflict(link, name, "write conflict");
     }
     swapped
+}
+
+/// Returns whether a request is refused because it may not wait for a locked record.
+fn is_refused(link: &Link, name: &str, may_wait: bool) -> bool {
+    let server = link.node().register();
+    let until = server.locked_until.lock().unwrap().get(name).copied();
+    let is_refused = server.setup.cheap && !may_wait && until > Some(Instant::now());
+    if is_refused {
+        record_conflict(link, name, "refused record lock");
+    }
+    is_refused
+}
+
+fn record_conflict(link: &Link, name: &str, kind: &'static str) {
+    let world = link.world();
+    world.count(kind);
+    world.history().conflicts.push((link.process.id, Keys::of(name), world.now()));
 }
 
 #[derive(Debug)]
@@ -146,20 +173,44 @@ impl Register for Remote {
         let expected = expected.copied();
         let record = new.record.to_vec();
         let version = new.nonce;
-        let apply = move |link: &Link| write(link, &owned, expected, &record, version);
-        Ok(self.link.call(Keys::of(name), || format!("write {name}"), apply).await?.0.is_some())
+        let may_wait = new.may_wait;
+        let apply = move |link: &Link| {
+            let is_refused = is_refused(link, &owned, may_wait);
+            (!is_refused).then(|| write(link, &owned, expected, &record, version))
+        };
+        let swapped = self.link.call(Keys::of(name), || format!("write {name}"), apply).await?;
+        Ok(swapped
+            .ok_or_else(|| Error::new(ErrorKind::Contended, "the record is locked"))?
+            .0
+            .is_some())
     }
 
-    /// Takes the two round trips of a transaction, but locks the record only for an instant.
+    /// Takes the two round trips of a transaction, but makes no other writer wait.
     async fn update_exclusive(&self, name: &str, change: Change<u64>) -> Result<bool> {
         if !self.setup.exclusive {
             return self.update(name, change).await;
         }
-        self.link.call(Keys::of(name), || format!("begin on {name}"), |_| Quiet(())).await?;
+
+        let owned = name.to_owned();
+        let may_wait = change.may_wait();
+        let begin = move |link: &Link| {
+            let is_locked = !is_refused(link, &owned, may_wait);
+            if is_locked {
+                let mut locks = link.node().register().locked_until.lock().unwrap();
+                locks.insert(owned.clone(), Instant::now() + LONGEST_TRANSACTION);
+            }
+            is_locked
+        };
+        if !self.link.call(Keys::of(name), || format!("begin on {name}"), begin).await? {
+            self.link.call(Keys::of(name), || format!("roll back {name}"), |_| Quiet(())).await?;
+            return Ok(false);
+        }
+
         let owned = name.to_owned();
         let mut change = Some(change);
         let apply = move |link: &Link| {
             let server = link.node().register();
+            server.locked_until.lock().unwrap().remove(&owned);
             if let (version, Some(new)) = change.take()?.apply(at_once(server.read(&owned))) {
                 let Write { record, nonce, .. } = new.as_write();
                 return Some(server.write(&owned, version, record, nonce));
@@ -175,7 +226,8 @@ impl Register for Remote {
     }
 
     fn limits(&self) -> Limits {
-        Limits::default().with_record_locks(self.setup.exclusive)
+        let limits = Limits::default().with_record_locks(self.setup.exclusive);
+        if self.setup.cheap { limits.with_cheap_requests() } else { limits }
     }
 
     fn as_batches(&self) -> Option<&dyn Batches<u64>> {
