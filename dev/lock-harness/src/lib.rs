@@ -41,6 +41,7 @@ pub mod proxy;
 mod records;
 pub mod redis;
 mod shared;
+mod thread_limit;
 mod wait;
 
 pub use certificates::{Tls, ca, certificate, untidy_certificate};

@@ -10,12 +10,19 @@ use tempfile::TempDir;
 use crate::directory::{copy, server_directory, unprivileged};
 use crate::process::run;
 use crate::program::locate;
+use crate::thread_limit::ThreadLimit;
 use crate::{Port, Process, Shared, Signal, Tls, ca, wait_until};
+
+/// Hundreds of sessions that wait for one row can keep a server spinning for minutes, and take the
+/// machine with it.
+const MAX_THREADS: usize = 600;
 
 /// A running server with an empty database `app`. The user `app` has the password `s3cret`, and
 /// only the privileges that `docs/stores/mysql.md` lists.
 #[derive(Debug)]
 pub struct Server {
+    /// Declared first, so that it stops before the process id can be reused.
+    guard: ThreadLimit,
     process: Process,
     /// The TCP port.
     pub port: u16,
@@ -67,6 +74,7 @@ impl Server {
         self.run("SHUTDOWN");
         // The server deletes this file as the last step of its shutdown.
         wait_until(|| !self.directory.path().join("pid").exists());
+        drop(self.guard);
         drop(self.process);
         let server = Self::launch(self.directory, self.reserved, arguments);
         server.run("DO 0");
@@ -92,7 +100,8 @@ impl Server {
         let mut process = Process::server(command.args(arguments), &log, Signal::KILL);
         // The first statement waits in the socket's backlog for the rest of the startup.
         process.wait_until_ready(|| UnixStream::connect(&socket).is_ok());
-        Self { process, port, reserved, directory }
+        let guard = ThreadLimit::watch(process.id(), MAX_THREADS);
+        Self { guard, process, port, reserved, directory }
     }
 
     /// Starts a primary and a read-only replica of it. Both get the extra arguments.

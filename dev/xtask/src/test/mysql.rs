@@ -18,7 +18,7 @@ pub(super) const PART: &str = "mysql-8.4";
 /// The environment variable that points to the MySQL or MariaDB binaries.
 pub(super) const VARIABLE: &str = "LOCK_TEST_MYSQL";
 
-/// Runs every test target of `lock-mysql`, and returns the server's version.
+/// Runs every test target of `lock-mysql` and the crowds, and returns the server's version.
 pub(super) fn run(session: &mut Session) -> Result<String> {
     let programs = match configured() {
         Some(programs) => programs,
@@ -34,6 +34,10 @@ pub(super) fn run(session: &mut Session) -> Result<String> {
     let mut test = cargo("test -p lock-mysql --all-features --no-fail-fast --lib --test *");
     test.env(VARIABLE, &programs).envs([tiers::CI_EFFORT]);
     session.run(test)?;
+
+    let mut crowds = cargo("test --workspace --all-features --test crowd mysql::");
+    crowds.env(VARIABLE, &programs);
+    session.run(crowds)?;
     Ok(format!("MySQL {}", words.nth(1).unwrap_or("of an unknown version")))
 }
 

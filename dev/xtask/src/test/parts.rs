@@ -28,12 +28,14 @@ const QUIET_PARTS: [Part; 2] = [
 ];
 
 /// The test targets that need a quiet machine.
-const QUIET_TARGETS: [&str; 2] = [
+const QUIET_TARGETS: [&str; 3] = [
     // Its processes contend for one record with the default timeouts, so a release can time out if
     // load slows down a cloud store's emulator.
     "compat/rolling",
     // It expects 10,000 locks to be renewed without a write, which takes prompt keep-alives.
     "lock-etcd/campaigns",
+    // Its clients keep the default timeouts, and share two cores with the server.
+    "lock-load/crowd",
 ];
 
 /// The other parts, except for test targets with `test = false`, which are named `crate/target`.
