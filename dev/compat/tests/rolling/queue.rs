@@ -65,10 +65,11 @@ pub(crate) fn is_fair(kind: Kind) {
     assert!(turns.iter().all(|one| 2 * turns[4] > *one), "the writer was starved: {turns:?}");
 }
 
-/// Runs the released version, which polls by default, beside a current one.
+/// Runs the released version beside a current one, both polling and with the queue.
 pub(crate) fn mixes(store: &Store, [released, current]: [&Version; 2]) {
     let url = store.url();
-    let sides = [(released, &*url), (current, &*url)];
+    let polling = store.url_with_queue("off");
+    let sides = [(released, &*polling), (current, &*url)];
 
     // The current version's sample has a place in a queue.
     for ((writer, write_url), (reader, read_url)) in [(sides[0], sides[1]), (sides[1], sides[0])] {
@@ -89,12 +90,10 @@ pub(crate) fn mixes(store: &Store, [released, current]: [&Version; 2]) {
 
     // Without pauses, exclusion still holds, but only those that queue are sure of their turns.
     let writers = [0, 0, 1, 1].map(|side| (sides[side].0, sides[side].1, "writer"));
-    let turns = contend("two released and two current writers", &writers);
+    let turns = contend("two released writers that poll, and two current ones", &writers);
     assert!(turns.iter().sum::<u32>() > 0);
 
-    // That is why the upgrade begins with `queue=on`.
-    let queued = store.url_with_queue("on");
-    let writers = [(released, &*queued, "writer"), (current, &*url, "writer")].repeat(2);
-    let turns = contend("the same with `queue=on` for the released ones", &writers);
+    let writers = [(released, &*url, "writer"), (current, &*url, "writer")].repeat(2);
+    let turns = contend("the same with the queue in all four", &writers);
     assert!(jain(&turns) >= 0.9, "{turns:?}");
 }

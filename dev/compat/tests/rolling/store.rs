@@ -61,6 +61,6 @@ impl Store {
     }
 
     pub(crate) fn has_queue(&self) -> bool {
-        matches!(self, Self::Redis(_) | Self::Postgres(_) | Self::Etcd(_))
+        !matches!(self, Self::DynamoDb(_) | Self::S3(_) | Self::Azure(_))
     }
 }
