@@ -47,7 +47,7 @@ impl<R: Register> RegisterLock<R> {
             Priority::Holder if self.traces.was_never_granted() => false,
             _ => self.queues.take_exclusive_write(),
         };
-        race.is_wary = self.queues.refusals.load(Ordering::Relaxed) > 0;
+        race.is_wary = self.queues.refusals.count.load(Ordering::Relaxed) > 0;
         let mut pending = PendingWrite::new();
 
         loop {
@@ -95,7 +95,7 @@ impl<R: Register> RegisterLock<R> {
                         Err(_) if is_refused => Swap::Changed,
                         Err(error) if error.effect() == Effect::NotApplied => {
                             // It may have timed out in a line, which the next try must not join.
-                            self.queues.refusals.fetch_add(1, Ordering::Relaxed);
+                            self.queues.refusals.count.fetch_add(1, Ordering::Relaxed);
                             return Err(error);
                         }
                         Err(error) => Swap::Unknown(error.with_effect(Effect::Unknown)),
@@ -108,7 +108,7 @@ impl<R: Register> RegisterLock<R> {
                     pending = PendingWrite::new();
                     if let Some(result) = pending.swapped(nonce, result, swap) {
                         self.queues.last_write.set(written.map(|written| *written));
-                        self.queues.refusals.store(0, Ordering::Relaxed);
+                        self.queues.refusals.count.store(0, Ordering::Relaxed);
                         self.queues.record_latency(started.elapsed());
                         self.queues.waiters.changed.notify_waiters();
                         if creates {
@@ -165,8 +165,7 @@ impl<R: Register> RegisterLock<R> {
 
     /// Backs off from a locked record. That is no lost race, because there may be no rival.
     async fn back_off(&self, race: &mut Race, took: Duration) {
-        let refusals = self.queues.refusals.fetch_add(1, Ordering::Relaxed);
-        match race.back_off(refusals, took) {
+        match race.back_off(&self.queues.refusals, took) {
             Backoff::Pause(pause) => sleep(pause).await,
             Backoff::JoinAfter(pause) => self.queues.waiters.hold_off(pause),
         }

@@ -77,7 +77,7 @@ pub(crate) fn plan<R: Register, T: Clone>(
 
     let before = record.entries();
     let was_queued = record.queue.contains(claim.owner_token().expose());
-    let tactic = race.observe(claim, &record, register.limits());
+    let tactic = race.observe(claim, &record, register.limits(), &time);
     let Step { result, writes } = step(claim, &mut record, &time)?;
     if !writes {
         return Ok((Plan::Return(Ok(result)), None));

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::contract::time::micros;
 use crate::ops::combine::Combiner;
 use crate::ops::last_write::{LastWrite, Written};
-use crate::ops::race::Priority;
+use crate::ops::race::{Priority, Refusals};
 use crate::wait::waiters::Waiters;
 
 /// Smaller maps are not pruned, because that would cost more than it frees.
@@ -58,8 +58,7 @@ pub(crate) struct KeyQueues {
     pub(crate) has_had_holder: AtomicBool,
     /// How many races this provider's acquisitions have lost.
     pub(crate) races_lost: AtomicU64,
-    /// How often the record's lock was refused since this provider last wrote it.
-    pub(crate) refusals: AtomicU32,
+    pub(crate) refusals: Refusals,
     /// Whether an acquisition has lost a race in a batch, and is about to be sent individually.
     pub(crate) lost_in_batch: AtomicBool,
     /// How many more renewals and releases lock the record from the start.

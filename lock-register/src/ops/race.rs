@@ -8,13 +8,19 @@
 //!
 //! A swap would wait for the lock too, so theirs are refused as well, except for the first one on a
 //! free key.
+//!
+//! Rivals that do wait can keep the record locked all the time. A client that keeps being refused
+//! therefore waits too, now and then, but so rarely that a crowd of them still forms no line.
 
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use lock_core::backend::Claim;
 use tokio::time::Instant;
 
 use crate::contract::limits::Limits;
+use crate::contract::time::Time;
 use crate::record::Record;
 use crate::record::wait_queue::CROWD;
 
@@ -31,6 +37,10 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 /// The longest backoff of a waiter that joins the queue. If one is longer than [`MAX_PAUSE`], the
 /// attempt ends without a place, so that the crowd's tries can thin out without timeouts.
 const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(4);
+
+/// A client that keeps being refused waits for the lock once in this many round trips of its rivals,
+/// on average. It takes about twice as many clients for those waits to form a line.
+const WAITS_ONCE_IN: u32 = 400;
 
 /// A record that stays locked and unchanged for this long is blocked by something other than a
 /// rival, whose lock the server would have ended by then.
@@ -86,6 +96,14 @@ pub(crate) enum Backoff {
     JoinAfter(Duration),
 }
 
+/// How often a provider has found a record locked since it last wrote it.
+#[derive(Debug, Default)]
+pub(crate) struct Refusals {
+    pub(crate) count: AtomicU32,
+    /// The nonce that the record had before the last time.
+    nonce: AtomicU64,
+}
+
 /// What one operation knows about its rivals.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Race {
@@ -104,6 +122,8 @@ pub(crate) struct Race {
     pub(crate) is_wary: bool,
     /// When the version that was read last was first found locked.
     locked_since: Option<Instant>,
+    /// The age of the latest grant in that version, which is at least its writer's round trip.
+    last_grant: Duration,
 }
 
 impl Race {
@@ -118,11 +138,19 @@ impl Race {
             losses: 0,
             is_wary: false,
             locked_since: None,
+            last_grant: Duration::MAX,
         }
     }
 
     /// Learns from a record that has been read, and decides how to write it.
-    pub(crate) fn observe(&mut self, claim: &Claim, record: &Record, limits: Limits) -> Tactic {
+    pub(crate) fn observe(
+        &mut self,
+        claim: &Claim,
+        record: &Record,
+        limits: Limits,
+        time: &Time,
+    ) -> Tactic {
+        self.last_grant = time.day().saturating_sub(Duration::from_micros(record.fencing));
         self.may_wait = matches!(self.priority, Priority::Renewal | Priority::Revocation)
             || is_among_first_holders(claim, record);
         let before = self.seen.replace(record.nonce);
@@ -159,20 +187,29 @@ impl Race {
         (losses > 0 || !limits.has_record_locks()).then(|| self.priority.backoff(losses, took))
     }
 
-    /// Records that the record was locked, and decides when to read it again. `refusals` counts the
-    /// earlier ones since this provider last wrote it.
-    pub(crate) fn back_off(&mut self, refusals: u32, took: Duration) -> Backoff {
+    /// Records that the record was locked, and decides when to try again.
+    pub(crate) fn back_off(&mut self, refusals: &Refusals, took: Duration) -> Backoff {
         self.locked_since.get_or_insert_with(Instant::now);
         self.losses = 0;
         self.locks = false;
 
-        let max = one_try(took).min(FIRST_BACKOFF).saturating_mul(2_u32.saturating_pow(refusals));
-        match self.joins && max > MAX_PAUSE {
-            true => {
-                Backoff::JoinAfter(max.min(MAX_JOIN_BACKOFF).mul_f64(0.25 + 0.75 * fastrand::f64()))
-            }
-            false => Backoff::Pause(max.min(MAX_PAUSE).mul_f64(fastrand::f64())),
+        let factor = 2_u32.saturating_pow(refusals.count.fetch_add(1, Relaxed));
+        let max = one_try(took).min(FIRST_BACKOFF).saturating_mul(factor);
+        let is_put_off = self.joins && max > MAX_PAUSE;
+        let pause = match is_put_off {
+            true => max.min(MAX_JOIN_BACKOFF).mul_f64(0.25 + 0.75 * fastrand::f64()),
+            false => max.min(MAX_PAUSE).mul_f64(fastrand::f64()),
+        };
+
+        // The chance grows with the pause that it replaces. Nobody waits for a blocked record.
+        let is_moving = self.seen.is_some_and(|seen| refusals.nonce.swap(seen, Relaxed) != seen);
+        let interval = one_try(took.min(self.last_grant)).saturating_mul(WAITS_ONCE_IN);
+        if is_moving && factor > 1 && interval.mul_f64(fastrand::f64()) < pause {
+            self.locks = true;
+            self.may_wait = true;
+            return Backoff::Pause(Duration::ZERO);
         }
+        if is_put_off { Backoff::JoinAfter(pause) } else { Backoff::Pause(pause) }
     }
 }
 

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use lock_core::LockClient;
-use lock_core::backend::Mode;
+use lock_core::backend::{Claim, Limit, Mode};
+use lock_core::{LockClient, LockProvider as _};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::api::{ms, secs};
-use crate::server::Server;
+use crate::server::{Server, TTL};
 
 /// Starts clients with a round trip of 10 ms, which each hold `k` once.
 fn crowd(server: &Server, clients: usize, mode: Mode) -> JoinSet<()> {
@@ -101,4 +101,34 @@ async fn blocked_record_is_reported_as_an_outage() {
     let error = server.queueing_client(2).lock("k").shared().acquire().await.unwrap_err();
     assert!(error.is_unavailable(), "{error:#}");
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+}
+
+/// Holders that hand over permits wait in the server, as all clients of version 0.2 do.
+///
+/// Covers M3.
+#[tokio::test(start_paused = true)]
+async fn rivals_that_keep_the_record_locked_starve_nobody() {
+    fastrand::seed(1);
+    let server = Server::cheap();
+    let mut rivals = JoinSet::new();
+    for _ in 0..6 {
+        let rival = server.connect(2);
+        rivals.spawn(async move {
+            let of = Limit::new(100).unwrap();
+            let mut holder = rival.hold("k", Mode::Permit { of }).await;
+            loop {
+                let next = Claim::mint("k", TTL).unwrap().with_mode(Mode::Permit { of });
+                let _ = holder.lock.as_hand_over().unwrap().hand_over(&next).await.unwrap();
+                holder.lock = rival.provider.lock(next);
+            }
+        });
+    }
+    sleep(secs(1)).await;
+
+    for round_trip in [2, 200] {
+        let permit = server.queueing_client(round_trip).semaphore("k", 100).wait_at_most(secs(20));
+        for _ in 0..3 {
+            permit.clone().acquire().await.unwrap().release().await.unwrap();
+        }
+    }
 }
