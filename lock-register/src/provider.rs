@@ -217,7 +217,8 @@ pub fn describe(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabiliti
 /// Adds the queue to what [`describe`] has returned, and lists the capabilities that come with it.
 pub(crate) fn describe_queue(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabilities) {
     let hands_over = limits.has_cheap_requests();
-    let info = info.with_lasting_places().with_hand_overs_for_tickets_only(!hands_over);
+    let info = info.with_lasting_places().without_permit_hand_overs();
+    let info = info.with_hand_overs_for_tickets_only(!hands_over);
     let hand_over = hands_over.then_some(Capability::HandOver);
     (info, [Capability::Hints, Capability::Queue].into_iter().chain(hand_over).collect())
 }

@@ -40,6 +40,7 @@ pub struct ProviderInfo {
     process_local: bool,
     resending: bool,
     tickets_only: bool,
+    pub(crate) hands_over_permits: bool,
     pub(crate) has_lasting_places: bool,
     ttls: RangeInclusive<Ttl>,
     ttl_granularity: Duration,
@@ -68,6 +69,7 @@ impl ProviderInfo {
             process_local: false,
             resending: false,
             tickets_only: false,
+            hands_over_permits: true,
             has_lasting_places: false,
             ttls: Ttl::MIN..=Ttl::MAX,
             ttl_granularity: Duration::ZERO,
@@ -254,6 +256,17 @@ impl ProviderInfo {
     #[doc(hidden)]
     pub fn hands_over_tickets_only(&self) -> bool {
         self.tickets_only
+    }
+
+    /// Makes a release hand only an exclusive lock to a local waiter, and not a permit.
+    ///
+    /// MySQL and SQLite need this. A permit's hand-over often crosses the waiter's own attempt, which
+    /// then takes a tombstone, and tombstones would fill the key's record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_permit_hand_overs(mut self) -> Self {
+        self.hands_over_permits = false;
+        self
     }
 
     /// Declares that a waiter's place in the queue outlasts its process, so that a wait that gives

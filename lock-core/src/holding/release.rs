@@ -216,8 +216,10 @@ impl<'a> Releaser<'a> {
         let key = self.hold.bound.key();
         let mode = self.hold.bound.claim.mode();
 
-        let may_stay_here = mode != Mode::Shared
-            && !self.hold.bound.engine.provider.info().hands_over_tickets_only()
+        let info = self.hold.bound.engine.provider.info();
+        let may_stay_here = (mode == Mode::Exclusive
+            || mode != Mode::Shared && info.hands_over_permits)
+            && !info.hands_over_tickets_only()
             && chain.bypasses < Fairness::TURN
             && (foreign.is_empty() || !foreign.is_contested(key, self.hold.now()));
         let hand_over = self.hold.bound.lock.as_hand_over().filter(|_| may_stay_here)?;

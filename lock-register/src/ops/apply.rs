@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::contract::register::{Change, Found, Register};
-use crate::contract::time::Time;
+use crate::contract::time::{Time, micros};
 use crate::ops::lock::RegisterLock;
 use crate::ops::pending::{PendingWrite, Swap};
 use crate::ops::plan::{Plan, Planned, plan};
@@ -47,6 +47,7 @@ impl<R: Register> RegisterLock<R> {
             Priority::Holder if self.traces.was_never_granted() => false,
             _ => self.queues.take_exclusive_write(),
         };
+        race.is_regular = self.shared.regulars.contains(&self.name);
         race.is_wary = self.queues.refusals.count.load(Ordering::Relaxed) > 0;
         let mut pending = PendingWrite::new();
 
@@ -64,7 +65,9 @@ impl<R: Register> RegisterLock<R> {
             let earlier = pending.clone();
             let register = Arc::clone(&self.register);
             let queues = Arc::clone(&self.queues);
+            let shared = Arc::clone(&self.shared);
             let change = Change::new(move |found| {
+                shared.fastest_read.fetch_min(micros(started.elapsed()), Ordering::Relaxed);
                 queues.record_read(started.elapsed());
                 // Skip the write if the caller was cancelled during the read.
                 if sender.is_closed() {
@@ -109,6 +112,7 @@ impl<R: Register> RegisterLock<R> {
                     if let Some(result) = pending.swapped(nonce, result, swap) {
                         self.queues.last_write.set(written.map(|written| *written));
                         self.queues.refusals.count.store(0, Ordering::Relaxed);
+                        self.shared.regulars.record_write(&self.name, started);
                         self.queues.record_latency(started.elapsed());
                         self.queues.waiters.changed.notify_waiters();
                         if creates {
@@ -165,7 +169,8 @@ impl<R: Register> RegisterLock<R> {
 
     /// Backs off from a locked record. That is no lost race, because there may be no rival.
     async fn back_off(&self, race: &mut Race, took: Duration) {
-        match race.back_off(&self.queues.refusals, took) {
+        let fastest_read = Duration::from_micros(self.shared.fastest_read.load(Ordering::Relaxed));
+        match race.back_off(&self.queues.refusals, took, fastest_read) {
             Backoff::Pause(pause) => sleep(pause).await,
             Backoff::JoinAfter(pause) => self.queues.waiters.hold_off(pause),
         }

@@ -20,6 +20,7 @@ use crate::contract::time::Time;
 use crate::contract::watch::State;
 use crate::ops::queues::{KeyQueues, QueueMap, STALL_TIMEOUT};
 use crate::ops::race::Priority;
+use crate::ops::regulars::Regulars;
 use crate::ops::sweeper::Sweeper;
 use crate::ops::traces::Traces;
 use crate::record::Record;
@@ -30,6 +31,9 @@ use crate::wait::follower::Following;
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) keys: QueueMap,
+    pub(crate) regulars: Regulars,
+    /// The shortest time that an operation's read has taken, in microseconds.
+    pub(crate) fastest_read: AtomicU64,
     pub(crate) sweeper: Sweeper,
     pub(crate) following: Following,
     /// Whether any acquisition may have been sent in a batch, and so not by its lock object.
@@ -51,7 +55,17 @@ impl Shared {
         let clock = info.clock().cloned().unwrap_or_else(|| Arc::new(SystemClock));
         let following = Following::new(info);
         let may_resend = info.may_resend();
-        Self { keys, sweeper, following, has_coalesced, may_resend, client, clock }
+        Self {
+            keys,
+            regulars: Regulars::default(),
+            fastest_read: AtomicU64::new(u64::MAX),
+            sweeper,
+            following,
+            has_coalesced,
+            may_resend,
+            client,
+            clock,
+        }
     }
 }
 

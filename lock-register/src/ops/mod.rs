@@ -7,7 +7,7 @@
 //!
 //! * A client that keeps losing races locks the record, if the store can. Compare-and-swap favours
 //!   the fastest writer, so a distant holder of a busy key could otherwise fail to renew until its
-//!   lease expired. Only holders wait for that lock; see [`race`].
+//!   lease expired. Not every client waits for that lock; see [`race`].
 //! * If the response to a write is lost, the record is read again. Finding the write's nonce proves
 //!   that it succeeded. Nothing proves that it failed, because it may still be in flight, so the
 //!   client undoes the claim.
@@ -39,6 +39,7 @@ pub(crate) mod plan;
 pub(crate) mod queues;
 pub(crate) mod quiet;
 pub(crate) mod race;
+pub(crate) mod regulars;
 pub(crate) mod sweeper;
 pub(crate) mod traces;
 pub(crate) mod values;

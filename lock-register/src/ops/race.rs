@@ -1,10 +1,10 @@
 //! How an operation competes with other writers for a record.
 //!
 //! It begins with compare-and-swap. After losing, it locks the record, so that a distant client
-//! cannot lose for ever. Only a few holders wait for that lock in the store, however. Each lock is
-//! kept for a round trip, so a crowd of waiters would form a line that outlasts the server's lock
-//! timeout, with the holder's release at its end. All others are refused instead, back off in their
-//! clients, and read the record again.
+//! cannot lose for ever. Only a few holders and [regulars](super::regulars) wait for that lock in
+//! the store, however. Each lock is kept for a round trip, so a crowd of waiters would form a line
+//! that outlasts the server's lock timeout, with the holder's release at its end. All others are
+//! refused instead, back off in their clients, and read the record again.
 //!
 //! A swap would wait for the lock too, so theirs are refused as well, except for the first one on a
 //! free key.
@@ -39,8 +39,8 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(4);
 
 /// A client that keeps being refused waits for the lock once in this many round trips of its rivals,
-/// on average. It takes about twice as many clients for those waits to form a line.
-const WAITS_ONCE_IN: u32 = 400;
+/// on average. It takes about as many clients for those waits to form a line.
+const WAITS_ONCE_IN: u32 = 800;
 
 /// A record that stays locked and unchanged for this long is blocked by something other than a
 /// rival, whose lock the server would have ended by then.
@@ -112,6 +112,8 @@ pub(crate) struct Race {
     pub(crate) locks: bool,
     /// Whether it may wait for that lock in the store.
     pub(crate) may_wait: bool,
+    /// Whether this provider has just written the record.
+    pub(crate) is_regular: bool,
     /// Whether its write takes a place in the queue, which can be put off.
     pub(crate) joins: bool,
     /// The nonce of the record that was read last.
@@ -133,6 +135,7 @@ impl Race {
             priority,
             locks: false,
             may_wait,
+            is_regular: false,
             joins: false,
             seen: None,
             losses: 0,
@@ -151,7 +154,9 @@ impl Race {
         time: &Time,
     ) -> Tactic {
         self.last_grant = time.day().saturating_sub(Duration::from_micros(record.fencing));
+        let is_crowded = record.queue.places().len() >= CROWD;
         self.may_wait = matches!(self.priority, Priority::Renewal | Priority::Revocation)
+            || self.is_regular && !is_crowded
             || is_among_first_holders(claim, record);
         let before = self.seen.replace(record.nonce);
         if before != self.seen {
@@ -166,7 +171,7 @@ impl Race {
             Some(_) if self.locked_since.is_some_and(|since| since.elapsed() >= BLOCKED_AFTER) => {
                 Tactic::GiveUp
             }
-            None if record.queue.places().len() >= CROWD => Tactic::Concede,
+            None if is_crowded => Tactic::Concede,
             // An uncontended acquisition takes the store's fastest path.
             None if record.holders.is_empty() && !self.is_wary => Tactic::Write,
             _ => Tactic::WriteUnlessLocked,
@@ -188,7 +193,12 @@ impl Race {
     }
 
     /// Records that the record was locked, and decides when to try again.
-    pub(crate) fn back_off(&mut self, refusals: &Refusals, took: Duration) -> Backoff {
+    pub(crate) fn back_off(
+        &mut self,
+        refusals: &Refusals,
+        took: Duration,
+        fastest_read: Duration,
+    ) -> Backoff {
         self.locked_since.get_or_insert_with(Instant::now);
         self.losses = 0;
         self.locks = false;
@@ -203,7 +213,10 @@ impl Race {
 
         // The chance grows with the pause that it replaces. Nobody waits for a blocked record.
         let is_moving = self.seen.is_some_and(|seen| refusals.nonce.swap(seen, Relaxed) != seen);
-        let interval = one_try(took.min(self.last_grant)).saturating_mul(WAITS_ONCE_IN);
+        // A try has at most three round trips, so any more time shows that the store is overloaded.
+        let overload = took.saturating_sub(fastest_read.saturating_mul(3));
+        let rivals_take = took.min(self.last_grant).max(overload);
+        let interval = one_try(rivals_take).saturating_mul(WAITS_ONCE_IN);
         if is_moving && factor > 1 && interval.mul_f64(fastrand::f64()) < pause {
             self.locks = true;
             self.may_wait = true;

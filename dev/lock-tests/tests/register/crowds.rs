@@ -103,7 +103,7 @@ async fn blocked_record_is_reported_as_an_outage() {
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
 }
 
-/// Holders that hand over permits wait in the server, as all clients of version 0.2 do.
+/// These holders always wait in the server, as all clients of version 0.2 do.
 ///
 /// Covers M3.
 #[tokio::test(start_paused = true)]
@@ -131,4 +131,22 @@ async fn rivals_that_keep_the_record_locked_starve_nobody() {
             permit.clone().acquire().await.unwrap().release().await.unwrap();
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn crowd_of_busy_readers_keeps_the_line_short() {
+    fastrand::seed(1);
+    let server = Server::cheap();
+    let mut readers = JoinSet::new();
+    for _ in 0..150 {
+        let reader = server.queueing_client(10).lock("k").shared().wait_forever();
+        readers.spawn(async move {
+            loop {
+                drop(reader.clone().run(async |_| ()).await);
+            }
+        });
+    }
+    sleep(secs(20)).await;
+    let longest = server.state().longest_lock_wait;
+    assert!(longest <= ms(600), "a request has waited for {longest:?}");
 }

@@ -121,3 +121,29 @@ async fn cancelled_leader_does_not_affect_the_rest_of_its_group() {
         assert!(matches!(release, Ok(Release::Released)), "{cancelled_after:?}: {release:?}");
     }
 }
+
+/// Backing off would leave the record idle, and let the luckiest reader go first.
+#[tokio::test(start_paused = true)]
+async fn a_few_busy_readers_take_equal_turns() {
+    fastrand::seed(1);
+    let server = Server::cheap();
+    let end = Instant::now() + secs(10);
+    let mut loops = JoinSet::new();
+    for _ in 0..8 {
+        let reader = server.queueing_client(2).lock("k").shared();
+        loops.spawn(async move {
+            let mut longest = Duration::ZERO;
+            while Instant::now() < end {
+                let began = Instant::now();
+                reader.clone().run(async |_| ()).await.unwrap();
+                // Each has to get in once.
+                if began + secs(7) > end {
+                    longest = longest.max(began.elapsed());
+                }
+            }
+            longest
+        });
+    }
+    let longest = loops.join_all().await;
+    assert!(longest.iter().all(|cycle| *cycle <= ms(100)), "{longest:?}");
+}
