@@ -260,8 +260,8 @@ impl ProviderInfo {
 
     /// Makes a release hand only an exclusive lock to a local waiter, and not a permit.
     ///
-    /// MySQL and SQLite need this. A permit's hand-over often crosses the waiter's own attempt, which
-    /// then takes a tombstone, and tombstones would fill the key's record.
+    /// MySQL and SQLite need this. A permit's hand-over often crosses the waiter's own attempt,
+    /// which then takes a tombstone, and tombstones would fill the key's record.
     #[doc(hidden)]
     #[must_use]
     pub fn without_permit_hand_overs(mut self) -> Self {

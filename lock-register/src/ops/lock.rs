@@ -180,7 +180,7 @@ impl<R: Register> RegisterLock<R> {
         let attempt = async {
             if self.shares_writes() {
                 let step = move |claim: &_, record: &mut _, time: &_, is_retry| {
-                    // An earlier leader's write could still grant the key, unless another precedes it.
+                    // Only a write stops that of an earlier leader from granting the key later.
                     let Step { result, writes } = step(claim, record, time)?;
                     Ok(Step { result, writes: writes || is_retry })
                 };
@@ -274,7 +274,7 @@ impl<R: Register> Lock for RegisterLock<R> {
                 let _turn = self.queues.releases.wait(STALL_TIMEOUT).await;
                 let now = self.shared.clock.now();
                 let remembered = self.queues.last_write.take(&*self.register, &self.claim, now);
-                // A waiter that has joined the queue would make the swap fail, and delay its own turn.
+                // A waiter that has joined would make the swap fail, and delay its own turn.
                 let remembered = remembered.filter(|_| !self.has_queue);
                 let is_retry = false;
                 let step =

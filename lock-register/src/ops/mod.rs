@@ -2,8 +2,8 @@
 //!
 //! Each key has one record, and every operation is a pure function of the record, the claim and the
 //! store's time. An operation is normally one read and one conditional write, and starts over on a
-//! conflict. A hand-over passes a key between local waiters only on MySQL and SQLite. Without record
-//! locks, a stream of hand-overs could win every race against a waiter that tries to join the queue.
+//! conflict. A hand-over passes a key between local waiters only on MySQL and SQLite. Without
+//! record locks, a stream of hand-overs could win every race against a waiter that tries to join.
 //!
 //! * A client that keeps losing races locks the record, if the store can. Compare-and-swap favours
 //!   the fastest writer, so a distant holder of a busy key could otherwise fail to renew until its

@@ -88,8 +88,8 @@ pub(crate) fn plan<R: Register, T: Clone>(
         Tactic::Write | Tactic::WriteUnlessLocked => {}
         Tactic::Concede => return Ok((Plan::Concede(race), None)),
         Tactic::GiveUp => {
-            let message = "the key's record cannot be written; an open transaction, a schema change \
-                           or a backup has locked it";
+            let message = "the key's record cannot be written; an open transaction, a schema \
+                           change or a backup has locked it";
             return Err(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied));
         }
     }

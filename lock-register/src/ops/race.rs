@@ -38,8 +38,8 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 /// attempt ends without a place, so that the crowd's tries can thin out without timeouts.
 const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(4);
 
-/// A client that keeps being refused waits for the lock once in this many round trips of its rivals,
-/// on average. It takes about as many clients for those waits to form a line.
+/// A client that keeps being refused waits for the lock once in this many round trips of its
+/// rivals, on average. It takes about as many clients for those waits to form a line.
 const WAITS_ONCE_IN: u32 = 800;
 
 /// A record that stays locked and unchanged for this long is blocked by something other than a

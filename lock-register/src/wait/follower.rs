@@ -246,7 +246,7 @@ impl<R: Register> Follower<R> {
                             let record = lock.decode(state, &time.0).ok()?;
                             Some(Seen { record, attempts, time })
                         });
-                        must_read = !seen.as_ref().is_some_and(|seen| seen.knows_the_time(place_ttl));
+                        must_read = !seen.as_ref().is_some_and(|one| one.knows_the_time(place_ttl));
                     }
                 }
                 () = changed => {}

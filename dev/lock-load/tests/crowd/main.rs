@@ -6,6 +6,7 @@
 #![allow(clippy::print_stdout, reason = "`--show-output` shows the figures")]
 
 mod crowd;
+mod departures;
 mod mysql;
 
 use std::time::Duration;
