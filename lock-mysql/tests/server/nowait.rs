@@ -2,16 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::time::Duration;
 
 use lock_core::LockProvider as _;
 use lock_core::backend::{Attempt, Mode};
 use lock_harness::Proxy;
 use lock_harness::mysql::Server;
 use lock_harness::proxy::{Action, Direction};
-use lock_mysql::MysqlConfig;
 use lock_mysql::mysql_async::prelude::Queryable as _;
-use tokio::time::{sleep, timeout};
+use lock_mysql::{MysqlConfig, MysqlProvider};
 
 use crate::support::{Connect as _, claim, provider};
 
@@ -36,31 +34,31 @@ fn proxy(server: &Server, action: fn() -> Action) -> (Proxy, Arc<[AtomicUsize; 2
     (proxy, counts)
 }
 
+async fn add_reader(store: &MysqlProvider, key: &str) {
+    let attempt = store.lock(claim(key).with_mode(Mode::Shared)).try_acquire().await;
+    assert!(matches!(attempt, Ok(Attempt::Granted(_))), "{attempt:?}");
+}
+
 /// Covers M2.
 #[tokio::test]
-async fn refused_reader_backs_off_and_keeps_its_connection() {
+async fn reader_does_not_wait_for_a_blocked_row_and_keeps_its_connection() {
     let server = Server::start();
     let (proxy, counts) = proxy(&server, || Action::Forward);
     let [connections, tries] = &*counts;
     let store = provider(MysqlConfig::new(server.opts_via(&proxy))).await;
-    let reader = || store.lock(claim("k").with_mode(Mode::Shared));
-    assert!(matches!(reader().try_acquire().await, Ok(Attempt::Granted(_))));
+    add_reader(&provider(server.config()).await, "k").await;
 
     let mut operator = server.root().await;
     operator.query_drop("BEGIN; SELECT name FROM lock_records FOR UPDATE").await.unwrap();
     let opened = connections.load(SeqCst);
 
-    let second = reader();
-    let unlock = async {
-        while tries.load(SeqCst) < 3 {
-            sleep(Duration::from_millis(1)).await;
-        }
-        operator.query_drop("ROLLBACK").await.unwrap();
-    };
-    let both =
-        timeout(Duration::from_secs(60), async { tokio::join!(second.try_acquire(), unlock) });
-    let (attempt, ()) = both.await.expect("the reader has waited for the row");
-    assert!(matches!(attempt, Ok(Attempt::Granted(_))), "{attempt:?}");
+    // A statement that had waited would have failed with the server's own timeout.
+    let error = store.lock(claim("k").with_mode(Mode::Shared)).try_acquire().await.unwrap_err();
+    assert!(error.is_unavailable() && error.to_string().contains("cannot be written"), "{error}");
+    assert_ne!(tries.load(SeqCst), 0);
+
+    operator.query_drop("ROLLBACK").await.unwrap();
+    add_reader(&store, "k").await;
     assert_eq!(connections.load(SeqCst), opened);
 }
 
@@ -69,9 +67,11 @@ async fn server_without_nowait_is_asked_only_once() {
     let server = Server::common();
     let (proxy, counts) = proxy(&server, || Action::Reply(SYNTAX_ERROR.to_vec()));
     let store = provider(MysqlConfig::new(server.opts_via(&proxy))).await;
-    for _ in 0..3 {
-        let attempt = store.lock(claim("no-nowait").with_mode(Mode::Shared)).try_acquire().await;
-        assert!(matches!(attempt, Ok(Attempt::Granted(_))), "{attempt:?}");
+    // A client would wait for a row that it has just written, so each key is new to this one.
+    let other = provider(server.config()).await;
+    for key in ["no-nowait-1", "no-nowait-2", "no-nowait-3"] {
+        add_reader(&other, key).await;
+        add_reader(&store, key).await;
     }
     assert_eq!(counts[1].load(SeqCst), 1);
 }
