@@ -11,6 +11,8 @@
 //!
 //! Rivals that do wait can keep the record locked all the time. A client that keeps being refused
 //! therefore waits too, now and then, but so rarely that a crowd of them still forms no line.
+//! Everyone who passes through the line appears in the record, so it waits sooner while the record
+//! is quiet, and regulars make way for it once there are many holders.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -41,6 +43,16 @@ const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(4);
 /// A client that keeps being refused waits for the lock once in this many round trips of its
 /// rivals, on average. It takes about as many clients for those waits to form a line.
 const WAITS_ONCE_IN: u32 = 800;
+
+/// The same while the record is quiet. A crowd fills it before a long line can form.
+const WAITS_ONCE_IN_IF_QUIET: u32 = 80;
+
+/// A record with fewer holders and waiters than this is quiet. A regular that finds this many
+/// holders acquires the key like a newcomer.
+const FEW: usize = 8;
+
+/// The least that a rival's write counts as on a quiet record, because it also waits for a disk.
+const QUICKEST_WRITE: Duration = Duration::from_millis(4);
 
 /// A record that stays locked and unchanged for this long is blocked by something other than a
 /// rival, whose lock the server would have ended by then.
@@ -126,6 +138,8 @@ pub(crate) struct Race {
     locked_since: Option<Instant>,
     /// The age of the latest grant in that version, which is at least its writer's round trip.
     last_grant: Duration,
+    /// Whether that version has [`FEW`] holders and waiters.
+    is_quiet: bool,
 }
 
 impl Race {
@@ -142,6 +156,7 @@ impl Race {
             is_wary: false,
             locked_since: None,
             last_grant: Duration::MAX,
+            is_quiet: false,
         }
     }
 
@@ -155,6 +170,10 @@ impl Race {
     ) -> Tactic {
         self.last_grant = time.day().saturating_sub(Duration::from_micros(record.fencing));
         let is_crowded = record.queue.places().len() >= CROWD;
+        self.is_quiet = record.queue.places().len() + record.holders.len() < FEW;
+        if self.priority == Priority::Acquire && record.holders.len() >= FEW {
+            self.is_regular = false;
+        }
         self.may_wait = matches!(self.priority, Priority::Renewal | Priority::Revocation)
             || self.is_regular && !is_crowded
             || is_among_first_holders(claim, record);
@@ -211,18 +230,28 @@ impl Race {
             false => max.min(MAX_PAUSE).mul_f64(fastrand::f64()),
         };
 
-        // The chance grows with the pause that it replaces. Nobody waits for a blocked record.
+        // The chance grows with the time that a try costs. Nobody waits for a blocked record.
         let is_moving = self.seen.is_some_and(|seen| refusals.nonce.swap(seen, Relaxed) != seen);
-        // A try has at most three round trips, so any more time shows that the store is overloaded.
-        let overload = took.saturating_sub(fastest_read.saturating_mul(3));
-        let rivals_take = took.min(self.last_grant).max(overload);
-        let interval = one_try(rivals_take).saturating_mul(WAITS_ONCE_IN);
-        if is_moving && factor > 1 && interval.mul_f64(fastrand::f64()) < pause {
+        let interval = self.interval_between_waits(took, fastest_read);
+        if is_moving && factor > 1 && interval.mul_f64(fastrand::f64()) < took + pause {
             self.locks = true;
             self.may_wait = true;
             return Backoff::Pause(Duration::ZERO);
         }
         if is_put_off { Backoff::JoinAfter(pause) } else { Backoff::Pause(pause) }
+    }
+
+    /// Returns how long a client backs off, on average, before it waits in the store.
+    fn interval_between_waits(&self, took: Duration, fastest_read: Duration) -> Duration {
+        // A try has at most three round trips, so any more time shows that the store is overloaded.
+        let overload = took.saturating_sub(fastest_read.saturating_mul(3));
+        let rivals_take = took.min(self.last_grant).max(overload);
+        let interval = one_try(rivals_take).saturating_mul(WAITS_ONCE_IN);
+        if !self.is_quiet {
+            return interval;
+        }
+        let write = took.max(self.last_grant).max(QUICKEST_WRITE);
+        interval.min(write.saturating_mul(WAITS_ONCE_IN_IF_QUIET))
     }
 }
 

@@ -150,3 +150,28 @@ async fn crowd_of_busy_readers_keeps_the_line_short() {
     let longest = server.state().longest_lock_wait;
     assert!(longest <= ms(600), "a request has waited for {longest:?}");
 }
+
+/// Those that get in first must not keep the record locked among themselves.
+#[tokio::test(start_paused = true)]
+async fn busy_readers_get_similar_shares() {
+    for clients in [12, 30] {
+        fastrand::seed(1);
+        let server = Server::cheap();
+        let end = Instant::now() + secs(20);
+        let mut readers = JoinSet::new();
+        for _ in 0..clients {
+            let reader = server.queueing_client(4).lock("k").shared();
+            readers.spawn(async move {
+                let mut turns = 0;
+                while Instant::now() < end {
+                    reader.clone().run(async |_| ()).await.unwrap();
+                    turns += 1;
+                }
+                turns
+            });
+        }
+        let turns = readers.join_all().await;
+        let most = turns.iter().max().unwrap();
+        assert!(turns.iter().all(|one| one * 3 >= *most), "{turns:?}");
+    }
+}
