@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use lock_harness::mysql::Server;
 use lock_harness::proxy::Action;
 use lock_harness::{Proxy, wait_until};
-use tokio::time::sleep;
 
 use crate::crowd::{Crowd, alone, ms};
 use crate::{MANY, serves_crowds};
@@ -62,26 +61,21 @@ fn distant_client_gets_a_place() {
         let distant_url = url.replace(&server.port.to_string(), &proxy.port.to_string());
         let crowd = Crowd::connect(url, 100);
         let distant = crowd.runtime.block_on(leasehold::connect(&distant_url)).unwrap();
+        let near = crowd.runtime.block_on(leasehold::connect(url)).unwrap();
+        let guard = crowd.runtime.block_on(near.lock("k").acquire()).unwrap();
+        let waiting = || crowd.runtime.block_on(near.inspect("k")).unwrap().waiting();
 
-        // The key is busy for ten seconds, so only a client with a place can have others behind it.
-        let waiting = crowd.runtime.spawn(async move {
-            sleep(ms(100)).await;
-            let guard = distant.lock("k").acquire().await.unwrap();
-            let behind = distant.inspect("k").await.unwrap().waiting();
-            guard.release().await.unwrap();
-            behind
-        });
-        let late = Crowd::connect(url, 10);
         thread::scope(|scope| {
             scope.spawn(|| {
-                thread::sleep(ms(7_000));
-                late.ask(ms(100), |locks| locks.lock("k")).assert_all_served("10 latecomers");
+                crowd.ask(ms(0), |locks| locks.lock("k")).assert_all_served("100 writers")
             });
-            crowd.ask(ms(100), |locks| locks.lock("k")).assert_all_served("100 writers");
-        });
+            wait_until(|| waiting() > Some(0));
+            let served = crowd.runtime.spawn(distant.lock("k").run(async |_| ()));
 
-        let behind = crowd.runtime.block_on(waiting).unwrap();
-        assert!(behind >= Some(10), "only {behind:?} waiters were behind the distant one");
+            wait_until(|| waiting() == Some(101));
+            crowd.runtime.block_on(async { guard.release().await }).unwrap();
+            crowd.runtime.block_on(served).unwrap().unwrap();
+        });
     });
 }
 
