@@ -87,7 +87,7 @@ async fn full_queue_keeps_its_places_during_a_long_hold() {
     assert_eq!(server.queued_owners(), order);
 }
 
-/// The attempt is refused at first, but must not put that down to contention for ever.
+/// The attempt backs off at first, but must not blame contention for ever.
 ///
 /// Covers W3.
 #[tokio::test(start_paused = true)]
@@ -100,6 +100,7 @@ async fn blocked_record_is_reported_as_an_outage() {
     let began = Instant::now();
     let error = server.queueing_client(2).lock("k").shared().acquire().await.unwrap_err();
     assert!(error.is_unavailable(), "{error:#}");
+    assert!(error.to_string().contains("has locked it"), "{error:#}");
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
 }
 

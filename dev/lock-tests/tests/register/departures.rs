@@ -13,7 +13,7 @@ async fn long_lived_reader(server: &Server) -> LockGuard {
 }
 
 /// Queues a waiter of a process that then dies.
-async fn abandon_a_place(server: &Server, mode: Mode) {
+pub(crate) async fn abandon_a_place(server: &Server, mode: Mode) {
     let provider = server.connect(0).provider.with_queue();
     let lock = provider.lock(Claim::mint("k", TTL).unwrap().with_mode(mode));
     let queue = lock.as_queue().unwrap();

@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::api::{ms, secs};
+use crate::departures::abandon_a_place;
 use crate::server::{Client, Server, TTL};
 
 /// Lets tasks loop on `k` for a second, and returns the turns of each.
@@ -57,13 +58,18 @@ async fn two_busy_processes_write_less_than_twice_per_turn_and_neither_starves()
 /// Covers G4.
 #[tokio::test(start_paused = true)]
 async fn waiter_that_was_handed_the_key_releases_it() {
-    let provider = Server::cheap().connect(2).provider.with_queue();
-    let claims = [(); 2].map(|()| Claim::mint("k", TTL).unwrap());
-    let [holder, waiter] = claims.clone().map(|claim| provider.lock(claim));
-    assert!(matches!(holder.try_acquire().await, Ok(Attempt::Granted(_))));
-    assert!(matches!(waiter.try_acquire().await, Ok(Attempt::Held(_))));
-    let _ = holder.as_hand_over().unwrap().hand_over(&claims[1]).await.unwrap();
-    assert_eq!(waiter.release().await.unwrap(), Release::Released);
+    let server = Server::cheap();
+    let lock = server.queueing_client(2).lock("k");
+    let holder = lock.clone().acquire().await.unwrap();
+    // A full queue keeps the waiter from writing.
+    for _ in 0..128 {
+        abandon_a_place(&server, Mode::Exclusive).await;
+    }
+    let waiter = tokio::spawn(lock.wait_at_most(secs(1)).acquire());
+    sleep(ms(100)).await;
+
+    holder.release().await.unwrap();
+    waiter.await.unwrap().unwrap().release().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
