@@ -20,7 +20,7 @@ const NOISE: [&str; 7] = [
     "Grant { fencing: Some(FencingToken(",
     ")), seat: None }",
     "Busy { remaining: Some(",
-    "), contested: false, foreign: false }",
+    "), contested: false, foreign: false, restarted: false }",
     " on simulated",
     " on quorum",
     "the lease could not be renewed in time: ",

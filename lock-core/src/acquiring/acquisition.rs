@@ -130,7 +130,7 @@ impl Acquisition {
             self.end(); // the undo's events must follow the end event
             self.undo();
         }
-        if error.is_timed_out() {
+        if error.is_timed_out() && !self.observed.is_after_restart() {
             error = self.explain_timeout(error).await;
         }
         if departs {

@@ -28,6 +28,11 @@ impl Observations {
         self.holder.filter(|_| self.failing_since.is_none())?.1.remaining
     }
 
+    /// Returns whether the last response came from a server that may have lost the key's holder.
+    pub(super) fn is_after_restart(&self) -> bool {
+        self.holder.is_some_and(|(_, busy)| busy.restarted)
+    }
+
     /// Returns whether the last attempt failed with an error worth reporting.
     pub(super) fn has_failed(&self) -> bool {
         self.failure.is_some()
@@ -99,6 +104,10 @@ impl Observations {
         let expiry = if endless { ", without an expiry" } else { "" };
 
         let message = match (timing.cut_short_after(), self.holder) {
+            _ if self.is_after_restart() => format!(
+                "the server has restarted and may have forgotten the lock's holder, so the lock \
+                 counts as held until that lease must have ended{why}"
+            ),
             (Some(limit), Some((at, _))) => {
                 let found =
                     if foreign { "another library had taken" } else { "another owner held" };

@@ -124,6 +124,9 @@ pub struct Busy {
     pub contested: bool,
     /// Whether the current holder is another lock library.
     pub foreign: bool,
+    /// Whether the key only counts as held because a restarted server may have lost its holder.
+    #[doc(hidden)]
+    pub restarted: bool,
 }
 
 impl Busy {
@@ -132,7 +135,7 @@ impl Busy {
 
     /// Describes a holder that uses this library, given the time left on its lease if known.
     pub fn new(remaining: impl Into<Option<Duration>>) -> Self {
-        Self { remaining: remaining.into(), contested: false, foreign: false }
+        Self { remaining: remaining.into(), contested: false, foreign: false, restarted: false }
     }
 
     /// Marks the key as contested by other lock libraries.
