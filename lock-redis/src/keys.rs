@@ -130,6 +130,11 @@ impl Keys {
         self.sibling(["signals\u{1f}", name])
     }
 
+    /// Returns the key that stores the last lease that has refused one provider.
+    pub(crate) fn note(&self, provider: &str) -> String {
+        self.sibling(["seen\u{1f}", provider])
+    }
+
     /// Returns another owner's tombstone key for the same lock.
     pub(crate) fn tombstone_for(&self, owner: &OwnerToken) -> String {
         self.sibling(["undone\u{1f}", owner.expose()])

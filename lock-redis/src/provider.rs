@@ -26,6 +26,7 @@ use crate::net::links::{Links, Purpose};
 use crate::ops::batch::may_coalesce;
 use crate::ops::lock::RedisLock;
 use crate::ops::scripts::Scripts;
+use crate::ops::sighting::Sightings;
 use crate::ops::split::Migrations;
 use crate::ops::store::Store;
 use crate::wait::subscriber::Subscriber;
@@ -140,9 +141,10 @@ impl RedisProvider {
             true => ServerChecks::for_server(options.checks),
             false => Some(ServerChecks::for_master(options.checks)),
         };
+        let sightings = checks.is_some().then(Arc::default);
         let (links, subscriber) = prepare(endpoint, &options, &prefix, checks)?;
         links.connect().await?;
-        Ok(Self::over(links, Some(subscriber), prefix, &options))
+        Ok(Self::over(links, Some(subscriber), sightings, prefix, &options))
     }
 
     #[cfg(feature = "cluster")]
@@ -152,7 +154,7 @@ impl RedisProvider {
         let subscriber = Subscriber::for_cluster(&connector)?;
         let replaced = subscriber.close_hook();
         let links = Links::for_cluster(&connector, &replaced, options.checks).await?;
-        Ok(Self::over(links, Some(subscriber), prefix, &options))
+        Ok(Self::over(links, Some(subscriber), None, prefix, &options))
     }
 
     /// Connects using an existing `deadpool-redis` pool.
@@ -196,13 +198,16 @@ impl RedisProvider {
         // as it would in the pool.
         let max = pool.status().max_size.clamp(MIN_POOL_REQUESTS, MAX_REQUESTS);
         let alias = ("redis pool", std::ptr::from_ref(pool.manager()).addr());
-        let provider = Self::over(Links::for_pool(pool, checks).await?, None, prefix, &options);
+        let sightings = checks.is_some().then(Arc::default);
+        let links = Links::for_pool(pool, checks).await?;
+        let provider = Self::over(links, None, sightings, prefix, &options);
         Ok(Self { info: provider.info.with_max_requests(max).with_store_alias(alias), ..provider })
     }
 
     fn over(
         links: Links,
         subscriber: Option<Subscriber>,
+        sightings: Option<Arc<Sightings>>,
         prefix: Prefix,
         options: &RedisOptions,
     ) -> Self {
@@ -218,7 +223,7 @@ impl RedisProvider {
                 scripts,
                 prefix,
                 node_mark: None,
-                sightings: Some(Arc::default()),
+                sightings,
                 migrations: Migrations::default(),
             }),
         }

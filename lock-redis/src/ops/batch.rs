@@ -74,8 +74,8 @@ impl Store {
 
             let keys = Keys::new(&self.prefix, claim.key(), claim.owner_token());
             match operation {
-                // Only a single attempt notices that the server has forgotten the key's holder.
-                BatchOperation::Acquire(_) if self.sighting(claim.key()).is_some() => {}
+                // Only the single operations keep track of the holder that waiters have seen.
+                _ if self.sighting(claim.key()).is_some() => {}
                 BatchOperation::Acquire(_) => acquisitions.push(Member { index, claim, keys }),
                 BatchOperation::Release(_) => releases.push(Member { index, claim, keys }),
             }

@@ -72,17 +72,25 @@ impl BoundClaim {
         floor: u64,
     ) -> Call<'_> {
         match joint {
-            true => self.joint_acquisition(takes, floor),
+            true => self.joint_acquisition(keys, takes, floor),
             false => self.exclusive_acquisition(keys, takes, floor),
+        }
+    }
+
+    /// Returns the key that reveals a loss of data: a quorum node's mark, or this provider's note.
+    pub(super) fn restart_key(&self, keys: &Keys) -> Option<String> {
+        match &self.store.node_mark {
+            Some((mark, _)) => Some(mark.clone()),
+            None => self.store.sightings.as_ref().map(|all| all.note_key(keys)),
         }
     }
 
     fn exclusive_acquisition(&self, keys: &Keys, takes: Option<Place>, floor: u64) -> Call<'_> {
         let Store { scripts, node_mark, subscriber, .. } = &*self.store;
         let [lock, fence, tombstone, queue] = keys.for_grant();
-        let mut call = match node_mark {
+        let mut call = match &self.restart_key(keys) {
             None => Call::new(&scripts.acquire, [lock, fence, tombstone, queue]),
-            Some((mark, _)) => Call::new(&scripts.acquire, [lock, fence, tombstone, queue, mark]),
+            Some(more) => Call::new(&scripts.acquire, [lock, fence, tombstone, queue, more]),
         };
 
         call.arg(value(&self.claim)).arg(self.claim.ttl().as_millis()).arg(floor);
@@ -98,12 +106,12 @@ impl BoundClaim {
         call
     }
 
-    fn joint_acquisition(&self, takes: Option<Place>, floor: u64) -> Call<'_> {
+    fn joint_acquisition(&self, keys: &Keys, takes: Option<Place>, floor: u64) -> Call<'_> {
         let Self { store, claim, .. } = self;
         let script = &store.scripts.joint_acquire;
-        let mut call = match &store.node_mark {
+        let mut call = match &self.restart_key(keys) {
             None => self.joint_call(script),
-            Some((mark, _)) => self.joint_call_about(script, mark),
+            Some(more) => self.joint_call_about(script, more),
         };
 
         call.arg(value(claim)).arg(claim.ttl().as_millis()).arg(floor);

@@ -14,6 +14,7 @@ use redis::Value;
 
 use super::bound_claim::BoundClaim;
 use super::joint::Tombstone;
+use super::recall::Lease;
 use super::reply::{
     attempt, bad_fence, bare_tag, fencing, has_joined, is_foreign_string, split_tag, unexpected,
     value,
@@ -33,14 +34,6 @@ pub(crate) struct RedisLock {
     witness: Witness,
 }
 
-/// What has become of an attempt.
-enum Sent {
-    /// It has this response, from this server process if that is known.
-    To(Option<Arc<Process>>, Attempt),
-    /// It was not sent, because the connection leads to this process instead of the expected one.
-    NotTo(Arc<Process>),
-}
-
 impl RedisLock {
     pub(crate) fn new(store: Arc<Store>, claim: Claim) -> Self {
         let witness = Witness::new(&store, claim.key());
@@ -51,32 +44,24 @@ impl RedisLock {
     /// set, a rejected claim joins the queue.
     async fn attempt(&self, wanted: Option<Place>, floor: u64) -> Result<Attempt> {
         loop {
-            let expected = match self.witness.expected(&self.bound) {
-                Expected::Process(process) => process,
-                Expected::Holder(left) => return Ok(Attempt::held(left)),
+            let sent = match self.witness.expected(&self.bound).await {
+                Ok(Expected::Process(process)) => self.send_attempt(wanted, floor, process).await,
+                Ok(Expected::Holder(busy)) => return Ok(Attempt::Held(busy)),
+                Err(error) => Err(error),
             };
-            match self.send_attempt(wanted, floor, expected).await {
-                Ok(Sent::To(process, attempt)) => {
-                    self.witness.record(&self.bound, process, &attempt);
-                    return Ok(attempt);
-                }
-                Ok(Sent::NotTo(process)) => {
-                    Box::pin(self.witness.move_to(&self.bound, process)).await?;
-                }
-                Err(error) => {
-                    self.witness.record_failure();
-                    return Err(error);
-                }
+            if let Some(attempt) = sent.inspect_err(|_| self.witness.record_failure())? {
+                return Ok(attempt);
             }
         }
     }
 
+    /// Sends nothing and returns `None` if the connection leads to another process than `only_to`.
     async fn send_attempt(
         &self,
         wanted: Option<Place>,
         floor: u64,
         only_to: Option<Arc<Process>>,
-    ) -> Result<Sent> {
+    ) -> Result<Option<Attempt>> {
         let bound = &self.bound;
         let keys = bound.keys();
         let subscriber = bound.store.subscriber.as_ref();
@@ -91,7 +76,8 @@ impl RedisLock {
             call.only_to(only_to.clone());
             let (reply, replicated) = bound.store.links.grant(Purpose::Acquire, &mut call).await?;
             if let Some(stranger) = call.stranger() {
-                return Ok(Sent::NotTo(Arc::clone(stranger)));
+                self.witness.move_to(Arc::clone(stranger));
+                return Ok(None);
             }
 
             // Readers and permits can come and go between calls, so either script may redirect an
@@ -102,26 +88,27 @@ impl RedisLock {
                 _ => break (reply, replicated, call.into_reached()),
             }
         };
+        let (reply, noted) = Lease::split_off(&reply);
         if let Some((subscriber, _)) = place {
-            subscriber.record_response(bound.waiter(), has_joined(&reply));
+            subscriber.record_response(bound.waiter(), has_joined(reply));
         }
 
         // An exclusive grant is a bare fencing token.
-        if let Value::BulkString(_) = reply {
-            let fencing = Some(self.remember(&reply)?);
-            return replicated.map(|()| Sent::To(process, Attempt::granted(fencing)));
-        }
-        let attempt = attempt(&reply)?;
+        let attempt = match reply {
+            Value::BulkString(_) => Attempt::granted(Some(self.remember(reply)?)),
+            _ => attempt(reply)?,
+        };
         match (&attempt, place) {
             (Attempt::Granted(_), _) => replicated?,
             // Another library does not notify our waiters when it releases the key.
-            (Attempt::Held(_), Some((subscriber, _))) if is_foreign_string(&reply) => {
+            (Attempt::Held(_), Some((subscriber, _))) if is_foreign_string(reply) => {
                 let call = bound.acquisition(joint, &keys, takes, 0);
                 subscriber.follow(bound.waiter(), &keys, call.command());
             }
             _ => {}
         }
-        Ok(Sent::To(process, attempt))
+        self.witness.record(bound, process, &attempt, noted);
+        Ok(Some(attempt))
     }
 
     async fn renew_atomically(&self, ttl: Ttl) -> Result<Renewal> {
@@ -215,6 +202,7 @@ impl Lock for RedisLock {
     }
 
     async fn release(&self) -> Result<Release> {
+        self.bound.store.record_end(&self.bound.claim);
         let subscriber = self.bound.store.subscriber.as_ref();
         let waiter = subscriber.and_then(|all| Some((all, all.waiter_state(&self.bound.claim)?)));
         let followed = waiter.is_some_and(|(_, waiter_state)| waiter_state.followed);
@@ -308,10 +296,14 @@ impl FencingFloor for RedisLock {
 impl HandOver for RedisLock {
     async fn hand_over(&self, next: &Claim) -> Result<Transfer> {
         self.bound.claim.mode().require_hand_over_to(next.mode())?;
+        self.bound.store.record_end(&self.bound.claim);
         let transfer = match self.bound.claim.mode() {
             Mode::Exclusive => self.hand_over_exclusive(next).await?,
             _ => self.bound.hand_over_permit(next, self.is_followed()).await?,
         };
+        if let Transfer::Granted { grant, .. } = &transfer {
+            self.bound.store.record_grant(next, grant);
+        }
         if let Some(subscriber) = &self.bound.store.subscriber {
             subscriber.forget(self.bound.waiter(), transfer == Transfer::NotHeld);
         }

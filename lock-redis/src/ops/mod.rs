@@ -20,6 +20,7 @@ mod bound_claim;
 pub(crate) mod injection;
 mod joint;
 pub(crate) mod lock;
+mod recall;
 mod reply;
 pub(crate) mod scripts;
 pub(crate) mod sighting;

@@ -32,6 +32,7 @@ pub(crate) struct Scripts {
     pub(crate) release: Script,
     pub(crate) hand_over: Script,
     pub(crate) inspect: Script,
+    pub(crate) recall: Script,
     pub(crate) piece: Script,
     pub(crate) value: Script,
     pub(crate) joint_acquire: Script,
@@ -100,6 +101,7 @@ impl Scripts {
             release: script(&[FENCE, QUEUE, include_str!("scripts/release.lua")]),
             hand_over: script(&[FENCE, QUEUE, include_str!("scripts/hand_over.lua")]),
             inspect: script(&[include_str!("scripts/inspect.lua")]),
+            recall: script(&[FENCE, include_str!("scripts/recall.lua")]),
             piece: script(&[FENCE, include_str!("scripts/piece.lua")]),
             value: script(&[include_str!("scripts/value.lua")]),
             joint_acquire: script(&[

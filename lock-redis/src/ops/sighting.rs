@@ -2,24 +2,27 @@
 //!
 //! A server that restarts without its data finds every key free, while their holders carry on until
 //! their next renewal. It cannot tell that this has happened, but a waiter can: one process refused
-//! it, and the next one lacks the key. The waiter then treats the key as held for one TTL from the
-//! start of that process, by which time any earlier lease has ended.
+//! it, and the next one does not [know that lease](super::recall). The waiter then treats the key as
+//! held for one TTL from the start of that process, by which time any earlier lease has ended.
 //!
 //! A provider's waiters on one key share what they have seen, because only the first of them sends
 //! attempts, and because a waiter changes its owner token during an outage.
 
 use std::collections::VecDeque;
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use foldhash::HashMap;
 use lock_core::__private::{locked, warn};
-use lock_core::backend::Attempt;
+use lock_core::backend::{Attempt, Busy, Claim, Grant};
 use lock_core::{LockKey, Result};
 
 use super::bound_claim::BoundClaim;
+use super::recall::{Holder, Lease, Recalled, Verdict};
 use super::store::Store;
+use crate::keys::Keys;
 use crate::net::identity::Process;
 
 /// How long a sighting outlives a failed attempt. A candidate for leader starts a new acquisition
@@ -27,8 +30,9 @@ use crate::net::identity::Process;
 const KEEP_AFTER_FAILURE: Duration = Duration::from_secs(30);
 
 /// The keys that a provider's waiters have found held.
-#[derive(Default)]
 pub(crate) struct Sightings {
+    /// Distinguishes this provider's notes from those of others.
+    name: String,
     keys: Mutex<HashMap<LockKey, Weak<Sighting>>>,
     /// The length of `keys`, so that uncontended acquisitions need not lock it.
     count: AtomicUsize,
@@ -46,8 +50,10 @@ pub(super) struct Sighting {
 struct Seen {
     /// The server process that was last asked about the key.
     process: Arc<Process>,
-    /// Whether that process has lacked the key from the start.
-    is_forgotten: bool,
+    /// The holder, unless it is known to be gone.
+    holder: Option<Holder>,
+    /// Set until that process has shown that it knows the holder.
+    doubt: Option<Doubt>,
     /// The most time that the current holder's lease has had left.
     longest: Duration,
     /// How much it had left at the last attempt, and when that was.
@@ -56,12 +62,19 @@ struct Seen {
     kept_at: Option<Instant>,
 }
 
+#[derive(Default)]
+struct Doubt {
+    /// The last [`Verdict::Shortened`].
+    shortened: Option<u64>,
+    is_reported: bool,
+}
+
 /// What an attempt depends on.
 pub(super) enum Expected {
     /// It may be sent, but only to this process if there is one.
     Process(Option<Arc<Process>>),
-    /// A forgotten holder may have the key for this long.
-    Holder(Duration),
+    /// A forgotten holder may have the key.
+    Holder(Busy),
 }
 
 /// One claim's share in its key's sighting.
@@ -73,9 +86,39 @@ impl Store {
         all.drop_expired();
         locked(&all.keys).get(key)?.upgrade()
     }
+
+    /// Records that one of this provider's claims is now the holder that waiters must not forget.
+    pub(super) fn record_grant(&self, claim: &Claim, grant: &Grant) {
+        let Some(sighting) = self.sighting(claim.key()) else { return };
+        let mut seen = locked(&sighting.seen);
+        seen.holder = grant.fencing.map(|token| Holder::own(claim, token, seen.holder));
+        seen.record_lease(claim.ttl().as_duration());
+    }
+
+    /// Records that a claim has finished with its key, whether or not the server will learn that.
+    pub(super) fn record_end(&self, claim: &Claim) {
+        let Some(sighting) = self.sighting(claim.key()) else { return };
+        let owner = claim.owner_token().fingerprint();
+        locked(&sighting.seen).holder.take_if(|holder| holder.owner == Some(owner));
+    }
+}
+
+impl Default for Sightings {
+    fn default() -> Self {
+        Self {
+            name: format!("{:016x}", RandomState::new().hash_one(())),
+            keys: Mutex::default(),
+            count: AtomicUsize::new(0),
+            kept: Mutex::default(),
+        }
+    }
 }
 
 impl Sightings {
+    pub(super) fn note_key(&self, keys: &Keys) -> String {
+        keys.note(&self.name)
+    }
+
     fn get_or_insert(self: &Arc<Self>, key: &LockKey, process: &Arc<Process>) -> Arc<Sighting> {
         let mut keys = locked(&self.keys);
         if let Some(sighting) = keys.get(key).and_then(Weak::upgrade) {
@@ -84,7 +127,8 @@ impl Sightings {
 
         let seen = Mutex::new(Seen {
             process: Arc::clone(process),
-            is_forgotten: false,
+            holder: None,
+            doubt: None,
             longest: Duration::ZERO,
             last: (Duration::ZERO, Instant::now()),
             kept_at: None,
@@ -125,9 +169,29 @@ impl Seen {
         self.last = (left, now);
     }
 
-    /// Returns how much longer a holder that `process` does not know may have the key.
-    fn unknown_lease(&self, process: &Process, bound: &BoundClaim) -> Duration {
-        process.unknown_lease(self.longest.max(bound.claim.ttl().as_duration()))
+    /// Returns the TTL that other holders are taken to have.
+    fn ttl(&self, claim: &Claim) -> Duration {
+        self.longest.max(claim.ttl().as_duration())
+    }
+
+    /// Returns how much longer a holder that the process may not know can have the key.
+    fn delay(&mut self, claim: &Claim) -> Option<Duration> {
+        self.doubt.as_ref()?;
+        let left = self.process.unknown_lease(self.ttl(claim));
+        self.doubt.take_if(|_| left.is_zero() || self.holder.is_none());
+        self.doubt.as_ref().map(|_| left)
+    }
+
+    /// Ends the doubt if the process knows the holder. Returns whether a new delay begins.
+    fn record_recalled(&mut self, found: &Recalled, claim: &Claim) -> bool {
+        let ttl = self.ttl(claim);
+        let Some((doubt, holder)) = self.doubt.as_mut().zip(self.holder) else { return false };
+        match holder.judge(found, ttl, doubt.shortened) {
+            Verdict::Known => self.doubt = None,
+            Verdict::Shortened(ends) => doubt.shortened = Some(ends),
+            Verdict::Unknown => {}
+        }
+        self.doubt.as_mut().is_some_and(|doubt| !std::mem::replace(&mut doubt.is_reported, true))
     }
 }
 
@@ -136,42 +200,84 @@ impl Witness {
         Self(Mutex::new(store.sighting(key)))
     }
 
-    pub(super) fn expected(&self, bound: &BoundClaim) -> Expected {
-        let Some(sighting) = &*locked(&self.0) else { return Expected::Process(None) };
-        let seen = locked(&sighting.seen);
-        match seen.unknown_lease(&seen.process, bound) {
-            left if seen.is_forgotten && !left.is_zero() => Expected::Holder(left),
-            _ => Expected::Process(Some(Arc::clone(&seen.process))),
+    /// Returns the key's sighting, which may be younger than this claim.
+    fn sighting(&self, bound: &BoundClaim) -> Option<Arc<Sighting>> {
+        let mut own = locked(&self.0);
+        if own.is_none() {
+            *own = bound.store.sighting(bound.claim.key());
+        }
+        own.clone()
+    }
+
+    /// Returns what the next attempt depends on. After a restart, that takes a request.
+    pub(super) async fn expected(&self, bound: &BoundClaim) -> Result<Expected> {
+        let Some(sighting) = self.sighting(bound) else { return Ok(Expected::Process(None)) };
+        let claim = &bound.claim;
+        loop {
+            let process = {
+                let mut seen = locked(&sighting.seen);
+                let process = Arc::clone(&seen.process);
+                if seen.delay(claim).is_none() {
+                    return Ok(Expected::Process(Some(process)));
+                }
+                process
+            };
+
+            let found = match Box::pin(bound.recall(&process)).await? {
+                Ok(found) => found,
+                Err(stranger) => {
+                    self.move_to(stranger);
+                    continue;
+                }
+            };
+            let mut seen = locked(&sighting.seen);
+            let is_news = seen.process == process && seen.record_recalled(&found, claim);
+            let Some(left) = seen.delay(claim) else { continue };
+            drop(seen);
+
+            if is_news {
+                let key = claim.key();
+                let message = format!(
+                    "the server has restarted, and may have forgotten the holder of `{key}`; \
+                     waiting for up to {left:.0?}, until its lease must have ended"
+                );
+                warn("redis", &message);
+            }
+            let mut busy = Busy::new(left);
+            busy.restarted = true;
+            return Ok(Expected::Holder(busy));
         }
     }
 
-    /// Records the response to an attempt.
+    /// Records the response to an attempt, and the lease that a refusal has noted.
     pub(super) fn record(
         &self,
         bound: &BoundClaim,
         process: Option<Arc<Process>>,
         attempt: &Attempt,
+        noted: Option<Lease>,
     ) {
         let mut own = locked(&self.0);
-        let left = match attempt {
+        match attempt {
             Attempt::Held(busy) => {
-                let all = bound.store.sightings.as_ref().zip(process).filter(|_| own.is_none());
-                if let Some((all, process)) = all {
-                    *own = Some(all.get_or_insert(bound.claim.key(), &process));
+                let Some((all, process)) = bound.store.sightings.as_ref().zip(process) else {
+                    return;
+                };
+                let key = bound.claim.key();
+                let sighting = own.get_or_insert_with(|| all.get_or_insert(key, &process));
+                let mut seen = locked(&sighting.seen);
+                // The first attempts of two claims may have reached different processes.
+                if seen.process == process && seen.doubt.is_none() {
+                    seen.holder = noted.map(|lease| Holder::noted(lease, seen.holder));
+                    seen.record_lease(busy.remaining.unwrap_or_default());
                 }
-                busy.remaining.unwrap_or_default()
             }
-            // This claim is now the holder that the other waiters must not forget.
-            Attempt::Granted(_) => bound.claim.ttl().as_duration(),
-            Attempt::Undone => return,
-        };
-
-        if let Some(sighting) = &*own {
-            let mut seen = locked(&sighting.seen);
-            seen.is_forgotten = false;
-            seen.record_lease(left);
+            Attempt::Granted(grant) => {
+                *own = None;
+                bound.store.record_grant(&bound.claim, grant);
+            }
+            Attempt::Undone => {}
         }
-        own.take_if(|_| matches!(attempt, Attempt::Granted(_)));
     }
 
     /// Keeps the sighting for the acquisition that may follow this one.
@@ -186,28 +292,13 @@ impl Witness {
         }
     }
 
-    /// Finds out whether a new server process knows the key's holder.
-    pub(super) async fn move_to(&self, bound: &BoundClaim, process: Arc<Process>) -> Result<()> {
-        let Some(sighting) = locked(&self.0).clone() else { return Ok(()) };
-        let key = bound.claim.key();
-        let left = locked(&sighting.seen).unknown_lease(&process, bound);
-        let is_forgotten = !left.is_zero() && bound.store.inspect(key).await?.is_free();
-
+    /// Records that the connection leads to a new server process.
+    pub(super) fn move_to(&self, process: Arc<Process>) {
+        let Some(sighting) = &*locked(&self.0) else { return };
         let mut seen = locked(&sighting.seen);
-        if seen.process == process {
-            return Ok(()); // another waiter has looked first
+        if seen.process != process {
+            seen.process = process;
+            seen.doubt = Some(Doubt::default());
         }
-        seen.process = process;
-        seen.is_forgotten = is_forgotten;
-        drop(seen);
-
-        if is_forgotten {
-            let message = format!(
-                "the server has restarted, and may have forgotten the holder of `{key}`; waiting \
-                 for {left:.0?}, until its lease must have ended"
-            );
-            warn("redis", &message);
-        }
-        Ok(())
     }
 }

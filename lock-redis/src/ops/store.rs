@@ -31,7 +31,8 @@ pub(crate) struct Store {
     /// For a quorum node: the key of the node mark, and how long the node grants nothing after
     /// finding it missing.
     pub(crate) node_mark: Option<(String, Ttl)>,
-    /// The holders that this provider's waiters have seen. `None` for a quorum node.
+    /// The holders that this provider's waiters have seen. `None` for a quorum node, and where no
+    /// server checks identify the process.
     pub(crate) sightings: Option<Arc<Sightings>>,
     /// Whether a script's keys must share a slot. A service may hide shards behind one address,
     /// which only becomes apparent when it rejects a batch.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::{Attempt, Claim, Mode};
-use lock_core::{Lock, LockProvider as _};
+use lock_core::backend::{Attempt, Claim, Limit, Mode, Release, Renewal, Transfer, Ttl};
+use lock_core::{Lock, LockClient, LockProvider as _, Result};
 use lock_harness::Proxy;
 use lock_harness::redis::Server;
 use lock_redis::{RedisOptions, RedisProvider};
@@ -19,16 +19,40 @@ fn lock(provider: &RedisProvider, key: &str, ttl: Duration) -> Arc<dyn Lock> {
 }
 
 /// Returns the first response, since a connection to the last process may fail first.
-async fn attempt(lock: &Arc<dyn Lock>) -> Attempt {
+async fn response<T>(request: impl AsyncFn() -> Result<T>) -> T {
     soon(async {
         loop {
-            match lock.try_acquire().await {
+            match request().await {
                 Err(error) if error.is_unavailable() => tokio::task::yield_now().await,
                 response => return response.unwrap(),
             }
         }
     })
     .await
+}
+
+async fn attempt(lock: &Arc<dyn Lock>) -> Attempt {
+    response(async || lock.try_acquire().await).await
+}
+
+async fn release(lock: &Arc<dyn Lock>) {
+    assert_ne!(response(async || lock.release().await).await, Release::NotHeld);
+}
+
+async fn renew(lock: &Arc<dyn Lock>, ttl: Duration) {
+    let renewal = response(async || lock.renew(Ttl::new(ttl)?).await).await;
+    assert!(matches!(renewal, Renewal::Renewed(_)));
+}
+
+/// Has a new claim acquire and release `k`.
+async fn cycle(provider: &RedisProvider) {
+    let lock = lock(provider, "k", TTL);
+    assert!(is_granted(&lock).await);
+    release(&lock).await;
+}
+
+async fn until_expired(server: &Server) {
+    until(|| server.command("EXISTS k") == ":0\r\n").await;
 }
 
 async fn is_granted(lock: &Arc<dyn Lock>) -> bool {
@@ -113,6 +137,157 @@ async fn flush_and_clean_restart_delay_nobody() {
     assert!(!is_granted(&waiter).await && is_granted(&holder).await);
     let _ = holder.release().await.unwrap();
     assert!(is_granted(&waiter).await);
+}
+
+#[tokio::test]
+async fn release_around_a_clean_restart_admits_the_waiter() {
+    let mut server = Server::start();
+    let theirs = server.config().fencing_ttl(Duration::from_secs(60));
+    let theirs = RedisProvider::connect(theirs).await.unwrap();
+    let pool = deadpool_redis::Config::from_url(server.url()).create_pool(None).unwrap();
+    let pooled = RedisProvider::with_pool(pool, RedisOptions::new()).await.unwrap();
+    let permit = Mode::Permit { of: Limit::new(1).unwrap() };
+
+    for ours in [server.provider().await, pooled] {
+        for (mode, is_before, later_grants) in [
+            (Mode::Exclusive, false, 0),
+            (Mode::Exclusive, true, 0),
+            (Mode::Exclusive, false, 2),
+            (Mode::Shared, false, 0),
+            (permit, true, 1),
+        ] {
+            let holder = theirs.lock(Claim::mint("k", TTL).unwrap().with_mode(mode));
+            let waiter = lock(&ours, "k", TTL);
+            assert!(is_granted(&holder).await && !is_granted(&waiter).await);
+
+            if is_before {
+                release(&holder).await;
+            }
+            server.take_down();
+            server.start_again();
+            if !is_before {
+                release(&holder).await;
+            }
+            for _ in 0..later_grants {
+                cycle(&theirs).await;
+            }
+
+            assert!(is_granted(&waiter).await, "{mode:?}, {is_before}, {later_grants}");
+            release(&waiter).await;
+        }
+    }
+}
+
+/// The waiters of a busy client can go without an attempt for any length of time.
+#[tokio::test]
+async fn own_release_admits_the_waiter_even_after_a_crash() {
+    let mut server = Server::start();
+    let provider = server.provider().await;
+    let [holder, waiter] = holder_and_waiter(&provider, [TTL; 2]).await;
+    let next = Claim::mint("k", TTL).unwrap();
+    let transfer = holder.as_hand_over().unwrap().hand_over(&next).await.unwrap();
+    assert!(matches!(transfer, Transfer::Granted { .. }));
+
+    server.start_again();
+    assert!(!is_granted(&waiter).await);
+    let next = provider.lock(next);
+    assert_eq!(response(async || next.release().await).await, Release::NotHeld);
+    assert!(is_granted(&waiter).await);
+}
+
+/// Covers E1.
+#[tokio::test]
+async fn snapshot_with_an_earlier_holder_delays_the_waiter() {
+    let mut server = Server::start();
+    let [theirs, ours] = [server.provider().await, server.provider().await];
+    let [earlier, holder] = [(); 2].map(|()| lock(&theirs, "k", TTL));
+    let waiter = lock(&ours, "k", TTL);
+    assert!(is_granted(&earlier).await && !is_granted(&waiter).await);
+    server.ok(&["SAVE"]);
+    release(&earlier).await;
+    assert!(is_granted(&holder).await && !is_granted(&waiter).await);
+
+    server.start_again();
+    assert!(!is_granted(&waiter).await);
+    server.expire("k");
+    assert!(!is_granted(&waiter).await, "there are two holders");
+}
+
+/// Covers E1.
+#[tokio::test]
+async fn lost_renewal_delays_the_waiter_whether_or_not_it_was_seen() {
+    for is_seen in [true, false] {
+        let mut server = Server::start();
+        let holder = lock(&server.provider().await, "k", TTL);
+        let waiter = lock(&server.provider().await, "k", TTL);
+        assert!(is_granted(&holder).await);
+        // The server writes the snapshot while the lease is short.
+        let short = Duration::from_secs(3);
+        renew(&holder, short).await;
+        assert!(!is_granted(&waiter).await);
+        server.ok(&["SAVE"]);
+        renew(&holder, TTL).await;
+        if is_seen {
+            assert!(!is_granted(&waiter).await);
+        }
+
+        server.start_again();
+        if is_seen {
+            assert!(!is_granted(&waiter).await);
+        }
+        until_expired(&server).await;
+        assert!(!is_granted(&waiter).await, "there are two holders");
+    }
+}
+
+#[tokio::test]
+async fn holder_that_survives_a_lost_renewal_admits_the_waiter_by_releasing() {
+    for renews_again in [true, false] {
+        let mut server = Server::start();
+        let holder = lock(&server.provider().await, "k", TTL / 2);
+        let waiter = lock(&server.provider().await, "k", TTL);
+        assert!(is_granted(&holder).await);
+        server.ok(&["SAVE"]);
+        renew(&holder, TTL).await;
+        assert!(!is_granted(&waiter).await);
+
+        server.start_again();
+        if renews_again {
+            renew(&holder, TTL).await;
+        }
+        assert!(!is_granted(&waiter).await);
+        release(&holder).await;
+        assert!(is_granted(&waiter).await);
+    }
+}
+
+/// A newcomer's fencing token is larger, but says nothing about the forgotten holder.
+///
+/// Covers E1.
+#[tokio::test]
+async fn newcomer_does_not_end_the_delay() {
+    let mut server = Server::start();
+    let [_holder, waiter] = holder_and_waiter(&server.provider().await, [TTL; 2]).await;
+    server.start_again();
+
+    let [newcomer, _its_waiter] = holder_and_waiter(&server.provider().await, [TTL; 2]).await;
+    assert!(!is_granted(&waiter).await);
+    release(&newcomer).await;
+    assert!(!is_granted(&waiter).await, "there are two holders");
+}
+
+#[tokio::test]
+async fn error_says_that_the_server_has_restarted() {
+    let mut server = Server::start();
+    let provider = server.provider().await;
+    let [_holder, waiter] = holder_and_waiter(&provider, [TTL; 2]).await;
+    server.start_again();
+    assert!(!is_granted(&waiter).await);
+
+    let locks = LockClient::new(provider);
+    let error = locks.lock("k").try_acquire().await.unwrap_err();
+    assert!(error.is_held_by_another(), "{error}");
+    assert!(error.to_string().contains("the server has restarted"), "{error}");
 }
 
 #[tokio::test]

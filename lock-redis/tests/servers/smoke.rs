@@ -67,9 +67,9 @@ async fn numbered_databases_have_separate_locks_and_notifications() {
     let elsewhere = slow_poller(&config).await.lock("k").ttl(TIMEOUT * 2).acquire().await.unwrap();
     change_hands(&config.database(3)).await;
     released(elsewhere).await;
-    // Each database has a separate fencing counter for the key.
+    // Each database has a separate fencing counter for the key, and one has the waiter's note.
     let keyspace = server.command("INFO keyspace");
-    assert!(keyspace.contains("db0:keys=1") && keyspace.contains("db3:keys=1"), "{keyspace}");
+    assert!(keyspace.contains("db0:keys=1") && keyspace.contains("db3:keys=2"), "{keyspace}");
 }
 
 /// Covers Q1.

@@ -1,7 +1,8 @@
 -- Grants a free key, or confirms the grant of the owner that holds it (guarantees E1, E2, F1, U1,
 -- X1).
 --
--- KEYS  1 lock   2 fence   3 tombstone of this owner   4 queue   5 node mark, in a quorum
+-- KEYS  1 lock   2 fence   3 tombstone of this owner   4 queue
+--       5 node mark in a quorum, or else this provider's note, if it keeps one
 -- ARGV  1 owner token, byte 31 and metadata   2 TTL in ms
 --       3 the minimum for a new fencing token, or 0
 --       outside a quorum:
@@ -16,8 +17,10 @@
 --     2 if foreign data of another type does}
 --   | {'undone'} | {'foreign'} | {'fence', why} | {'settling', ms}
 --   | {'joint'} if readers or permits hold the key: call `joint_acquire.lua`
+--   | with a note, {'seen', a rejection, fencing token, end of the lease}; see `refuse.lua`
 
-local node = KEYS[5]
+local node = tonumber(ARGV[4]) and KEYS[5] -- a queue entry is no number
+local note = not node and KEYS[5]
 local waiter = not node and ARGV[4]
 local stored -- another type reads as absent
 if node then

@@ -2,7 +2,7 @@
 -- P4). Also handles exclusive claims while readers or permits hold the key.
 --
 -- KEYS  1 lock   2 fence   3 tombstone of this owner   4 queue   5 ends   6 records
---       7 node mark, in a quorum
+--       7 node mark in a quorum, or else this provider's note, if it keeps one
 -- ARGV  1 owner token, byte 31 and metadata   2 TTL in ms
 --       3 the minimum for a new fencing token, or 0
 --       4 the queue entry of this owner, if it has ever subscribed, or ''
@@ -16,7 +16,8 @@
 --   | {'full', the maximum number of readers}
 --   | the same rejections as `acquire.lua`
 
-local node = KEYS[7]
+local node = ARGV[8] and KEYS[7]
+local note = not node and KEYS[7]
 local waiter = not node and ARGV[4] ~= '' and ARGV[4]
 local owner, mode, limit = string.sub(ARGV[1], 1, 22), ARGV[6], ARGV[7]
 if node then

@@ -2,9 +2,10 @@
 -- and adds it to the queue if the caller asked for that. It reads these locals:
 --   held    what holds the key: '\31' for one of ours, another string for a foreign string, nil for
 --           data of another type
---   fence, found   the fence and its mark, as they were read
+--   fence, last, found   the fence, its token and its mark, as they were read
 --   queue   the queue, if it was opened
 --   node    set in a quorum, which has no queue
+--   note    the key of the caller's note, if it keeps one
 --   pause   how many ms the key stays held, if that is not the TTL of its string
 --   waiter  the queue entry of the caller, if it has ever subscribed
 
@@ -53,10 +54,26 @@ if waiter and ARGV[5] == '1' then
 end
 -- A timestamp instead of a ',' after the '*' means that a foreign locker was seen.
 local seen = queue and string.byte(found, 2) or 44
+local reply = joined == 1 and {'joined', left} or left
 if foreign or seen ~= 44 and queue.dispatcher().contested() then
-  return {'contested', left, not foreign and 0 or held and 1 or 2}
+  reply = {'contested', left, not foreign and 0 or held and 1 or 2}
 end
-if joined == 1 then
-  return {'joined', left}
+if not note or pause and call('EXISTS', KEYS[1]) == 0 then -- nobody holds the key during a break
+  return reply
 end
-return left
+
+-- Note the fencing token and the end of the lease in ms, unless they are unchanged but for rounding.
+-- `recall.rs` explains why. The note of a single attempt lasts for a minute, and that of a waiter
+-- outlives the lease.
+local token = tonumber(queue and queue.token) or last
+local ends = left < 0 and 1e15 or math.min(math.floor(now() / 1000) + left, 1e15)
+local noted_token, noted_ends = string.match(call('MGET', note)[1] or '', '^(%d+) (%d+)$')
+local lasts = noted_token and math.min(math.max(left, 0), 86400000) or 0
+local is_same = tonumber(noted_token) == token and math.abs(noted_ends - ends) <= 10
+if is_same then
+  ends = tonumber(noted_ends)
+end
+if not is_same or lasts > 60000 and call('PTTL', note) < lasts then
+  redis.pcall('SET', note, string.format('%.0f %.0f', token, ends), 'PX', lasts + 60000)
+end
+return {'seen', reply, token, ends}

@@ -363,7 +363,7 @@ async fn handover_frees_the_key_when_the_server_is_out_of_memory() {
 }
 
 #[tokio::test]
-async fn drained_queue_leaves_only_the_fencing_counter() {
+async fn drained_queue_leaves_only_the_fencing_counter_and_a_note() {
     let server = Server::start();
     // Only a queue grant ends these waits, so no owner is granted the key by two routes.
     let slow_poller = async || {
@@ -380,7 +380,8 @@ async fn drained_queue_leaves_only_the_fencing_counter() {
         holder.release().await.unwrap();
         soon(waiter).await.unwrap().unwrap().release().await.unwrap();
         let left = server.command("KEYS *");
-        assert!(left.starts_with("*1\r\n") && left.contains("fence"), "{left:?}");
+        assert!(left.starts_with("*2\r\n"), "{left:?}");
+        assert!(left.contains("\u{1f}fence") && left.contains("\u{1f}seen"), "{left:?}");
     }
 }
 
