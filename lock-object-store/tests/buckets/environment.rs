@@ -335,16 +335,19 @@ fn a_slow_azure_command_line_does_not_block_the_runtime() {
 
 /// The proxy refuses each tunnel, so nothing leaves this machine.
 #[test]
-fn azure_endpoint_is_ignored_only_if_it_belongs_to_another_service() {
+fn azure_endpoint_is_not_sent_a_signature_unless_it_is_the_store() {
     let place = Place::new(Service::Azure);
     let proxy = Relay::new(|_| Some(Message::response(403, "")));
     let endpoint = format!("{}/{}", place.relay.url(), azurite::ACCOUNT);
     let login = format!("AccountName={};AccountKey={}", azurite::ACCOUNT, azurite::KEY);
     let with_endpoint = format!("{login};BlobEndpoint={endpoint}");
-    for (string, ambiguous, starts, warns) in [
-        (&with_endpoint, "https://acme.openai.azure.com/", "locked", false),
-        (&with_endpoint, "https://proxy.example", "Misconfigured: `AZURE_ENDPOINT` contra", true),
-        (&login, &endpoint, "locked", true),
+    let gateway = Relay::new(|_| Some(Message::response(403, "")));
+    let with_sas = format!("AccountName={};SharedAccessSignature=sv=1&sig=x", azurite::ACCOUNT);
+    for (string, ambiguous, starts) in [
+        (&with_endpoint, "https://acme.openai.azure.com/", "locked"),
+        (&with_endpoint, &gateway.url(), "Misconfigured: `AZURE_ENDPOINT` contra"),
+        (&with_sas, &gateway.url(), "Misconfigured: `AZURE_ENDPOINT` is set"),
+        (&with_endpoint, &endpoint, "locked"),
     ] {
         let variables = [
             ("HTTPS_PROXY", &*proxy.url()),
@@ -353,9 +356,9 @@ fn azure_endpoint_is_ignored_only_if_it_belongs_to_another_service() {
         ];
         let result = run(&format!("az://{}", place.name), &variables);
         assert!(result.starts_with(starts), "{result}");
-        assert_eq!(result.contains("AZURE_STORAGE_ENDPOINT"), warns, "{result}");
+        assert_eq!(result.contains("AZURE_STORAGE_ENDPOINT"), starts != "locked", "{result}");
     }
-    assert!(proxy.take_requests().is_empty());
+    assert!(proxy.take_requests().is_empty() && gateway.take_requests().is_empty());
 }
 
 #[test]
