@@ -48,8 +48,8 @@ impl EtcdProvider {
     ///
     /// # Errors
     ///
-    /// * [`Unavailable`](lock_core::ErrorKind::Unavailable) if no member responds, or the cluster
-    ///   has no leader.
+    /// * [`Unavailable`](lock_core::ErrorKind::Unavailable) if no member responds, the cluster has
+    ///   no leader, or the only member that responds may have lost its data.
     /// * [`Denied`](lock_core::ErrorKind::Denied) if etcd rejects the login, or the user lacks
     ///   permission.
     /// * [`Misconfigured`](lock_core::ErrorKind::Misconfigured) if a setting or a certificate is

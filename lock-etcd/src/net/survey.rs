@@ -5,7 +5,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use lock_core::{Error, Result};
+use lock_core::backend::Effect;
+use lock_core::connection::timed_out;
+use lock_core::{Error, ErrorKind, Result};
 use tokio::time::{sleep, timeout};
 
 use super::error::Reason;
@@ -14,6 +16,9 @@ use super::proto::{Header, MemberList};
 
 /// How long a new client waits for the other endpoints if nothing suggests a second cluster.
 const BRIEF_WAIT: Duration = Duration::from_millis(500);
+
+/// The fewest members that tolerate a failure. A URL with as many endpoints means such a cluster.
+const MIN_REPLICATED: usize = 3;
 
 /// A connection that has logged in.
 pub(super) struct Opened {
@@ -92,6 +97,9 @@ impl Survey {
 
         let mut all = [first].into_iter().chain(opened);
         let chosen = all.find(|one| one.header.cluster_id == cluster).ok_or_else(undecided)?;
+        if is_doubtful && self.listed >= MIN_REPLICATED {
+            self.refuse_lone_member(&chosen.connection).await?;
+        }
         self.warn(&chosen, &clusters);
         Ok((chosen, is_majority))
     }
@@ -100,6 +108,25 @@ impl Survey {
     async fn has_enough_members(&self, connection: &Connection) -> bool {
         let list = connection.call(&MemberList {}).await;
         list.map_or_else(|error| error.is_denied(), |list| list.members.len() >= self.listed)
+    }
+
+    /// Fails if the member is the only one in its cluster, as it would be after losing its data.
+    async fn refuse_lone_member(&self, connection: &Connection) -> Result<()> {
+        let list = timeout(self.timeout, connection.call(&MemberList {})).await;
+        match list.map_err(|_| timed_out())? {
+            // etcd's gRPC proxy lists itself instead of the members, without an ID.
+            Ok(list) if matches!(&*list.members, [only] if only.id != 0) => {
+                let message = format!(
+                    "{} is the only member of its etcd cluster and may have lost its data, and the \
+                     other endpoints do not respond; if it is meant to run alone, as after a \
+                     restore, remove the other endpoints from the URL",
+                    connection.authority()
+                );
+                Err(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied))
+            }
+            Err(error) if !error.is_denied() => Err(error.with_effect(Effect::NotApplied)),
+            _ => Ok(()),
+        }
     }
 
     fn warn(&self, chosen: &Opened, clusters: &[u64]) {

@@ -1,10 +1,10 @@
 //! Endpoints that belong to different clusters, as after a member has lost its data.
 
-use lock_core::LockProvider as _;
 use lock_core::backend::{Attempt, Renewal};
+use lock_core::{Error, LockProvider as _};
 use lock_etcd::EtcdProvider;
-use lock_harness::Proxy;
 use lock_harness::etcd::{Cluster, PREFIX};
+use lock_harness::{Port, Proxy};
 
 use crate::support::{attempt, claim, config, grant, provider, renew, unique_prefix, until};
 
@@ -50,6 +50,48 @@ async fn running_client_stays_with_its_cluster_until_that_is_gone() {
     proxies.iter().for_each(lead_to_wiped);
     assert_eq!(renew(&*lock).await, Renewal::Lost);
     grant(&store, "k").await;
+}
+
+/// Covers E1.
+#[tokio::test]
+async fn lone_member_is_refused_while_the_other_endpoints_are_down() {
+    let cluster = Cluster::common();
+    let wiped = Cluster::single(&[]);
+    let prefix = unique_prefix();
+    let closed = [Port::reserve(), Port::reserve()];
+    let with_closed = |port| [closed[0].number(), port, closed[1].number()];
+    let is_refusal = |error: Error| {
+        error.is_unavailable() && error.to_string().contains("remove the other endpoints")
+    };
+
+    let lone = wiped.members[0].port;
+    let new_client = async || EtcdProvider::connect(config(&with_closed(lone), &prefix)).await;
+    until("a new client refuses it", async || is_refusal(new_client().await.unwrap_err())).await;
+
+    // The only endpoint that responds is enough if its cluster has other members.
+    let proxy = Proxy::to(cluster.members[0].port);
+    let store = provider(&with_closed(proxy.port), &prefix).await;
+    let (holder, granted) = grant(&store, "k").await;
+    proxy.redirect(lone);
+    proxy.cut();
+    let rival = store.lock(claim("k"));
+    until("a running one too", async || is_refusal(rival.try_acquire().await.unwrap_err())).await;
+    proxy.redirect(cluster.members[0].port);
+    assert_eq!(renew(&*holder).await, Renewal::Renewed(granted));
+}
+
+#[tokio::test]
+async fn lone_member_is_used_if_it_is_known_or_most_endpoints_lead_to_it() {
+    let cluster = Cluster::single(&[]);
+    let port = cluster.members[0].port;
+    let proxies = [(); 3].map(|()| Proxy::to(port));
+    let store = provider(&proxies.each_ref().map(|proxy| proxy.port), PREFIX).await;
+    proxies[..2].iter().for_each(|proxy| proxy.refuse(true));
+    proxies.iter().for_each(Proxy::cut);
+    grant(&store, "known").await;
+
+    grant(&provider(&[proxies[0].port, port, port], PREFIX).await, "most").await;
+    grant(&provider(&[proxies[0].port, port], PREFIX).await, "one of two").await;
 }
 
 /// Covers W3.
