@@ -62,6 +62,7 @@ impl Cluster {
             user.auth_provider = None;
             user.username = None;
             user.password = None;
+            user.token_file = None;
             // The server would prefer a certificate to the token.
             user.client_certificate = None;
             user.client_certificate_data = None;

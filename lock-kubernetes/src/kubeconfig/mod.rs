@@ -60,7 +60,16 @@ fn from_kubeconfig(file: &Kubeconfig) -> Result<Config> {
     let server = cluster.server.as_deref().ok_or(KubeconfigError::MissingClusterUrl);
     let server = server.and_then(|url| url.parse().map_err(KubeconfigError::ParseClusterUrl));
     let mut config = Config::new(server.map_err(error::kubeconfig)?);
-    let is_plain = config.cluster_url.scheme() == Some(&http::uri::Scheme::HTTP);
+    let is_plain = match config.cluster_url.scheme_str() {
+        Some("http") => true,
+        Some("https") => false,
+        _ => {
+            return Err(Error::misconfigured(
+                "unusable kubeconfig: the cluster's `server` must start with `https://`, or with \
+                 `http://` for `kubectl proxy`",
+            ));
+        }
+    };
 
     config.proxy_url = proxy::choose(&config.cluster_url, cluster.proxy_url.as_deref())?;
     config.accept_invalid_certs = cluster.insecure_skip_tls_verify.unwrap_or_default();

@@ -85,23 +85,35 @@ pub(crate) fn load_secrets(user: &mut AuthInfo) -> Result<()> {
     if user.auth_provider.is_some() || has_password(user) {
         return Ok(());
     }
-    if let Some(token) = &user.token {
-        user.token = Some(checked("the token", token.expose_secret())?.into());
-    } else if let Some(file) = &user.token_file {
+    if let Some(file) = &user.token_file {
         let name = describe("tokenFile", file);
-        let text = read_text(file.as_ref())
-            .map_err(|error| denied(format!("{name} cannot be read: {error}")))?;
-        let token = checked(&name, &text)?;
-        if token.is_empty() {
-            return Err(denied(format!("{name} is empty")));
-        }
-        // The library rereads the file every minute, but sends it as it is. Otherwise, it is read
-        // again after a rejection.
-        if token != text {
-            user.token = Some(token.into());
+        match read_token_file(&name, file) {
+            Ok(text) => {
+                // The library rereads the file every minute, but sends it as it is. Otherwise, it
+                // is read again after a rejection.
+                let token = checked(&name, &text)?;
+                user.token = (token != text).then(|| token.into());
+                return Ok(());
+            }
+            Err(error) if user.token.is_none() => return Err(error),
+            // As for `kubectl`, the token stands in for the file.
+            Err(_) => {}
         }
     }
+    if let Some(token) = &user.token {
+        user.token = Some(checked("the token", token.expose_secret())?.into());
+    }
     Ok(())
+}
+
+/// Returns the contents of a token file, unless it is blank.
+fn read_token_file(name: &str, file: &str) -> Result<String> {
+    let text = read_text(file.as_ref())
+        .map_err(|error| denied(format!("{name} cannot be read: {error}")))?;
+    if tidy(&text).is_empty() {
+        return Err(denied(format!("{name} is empty")));
+    }
+    Ok(text)
 }
 
 /// Returns the token in `text`, which errors call `name`.

@@ -114,6 +114,7 @@ async fn unusable_kubeconfigs_are_explained_without_their_secrets() {
         (&token, plugin("").replace("command: sh", "command: gone"), ErrorKind::Denied, "`gone`"),
         (&token, "as-uid: ''".into(), ErrorKind::Denied, "no credentials"),
         ("current-context: test", "current-context: gone".into(), ErrorKind::Misconfigured, "gone"),
+        ("server: 'https://", "server: '".into(), ErrorKind::Misconfigured, "`server` must start"),
         ("ca.crt", "self.crt".into(), ErrorKind::Misconfigured, "certificate authority"),
     ] {
         let file = server.kubeconfig(server.port, WRONG);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use lock_core::LockClient;
-use lock_core::connection::Credentials;
+use lock_core::connection::{CredentialSource, Credentials};
 use lock_harness::Proxy;
 use lock_harness::kubernetes::ADMIN;
 use lock_kubernetes::{KubernetesConfig, KubernetesProvider};
@@ -156,6 +156,32 @@ async fn a_token_file_may_end_with_a_line_break() {
     replace(&file, "token: 'file'", &format!("tokenFile: '{}'", token.display()));
     let locks = patient(namespace.config_at(namespace.server.port).kubeconfig(file)).await;
     locks.inspect("k").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_token_file_with_contents_outranks_the_token_but_not_a_callback() {
+    let namespace = Namespace::create().await;
+    let server = &namespace.server;
+    let right = &*server.token;
+    for (token, contents, callback) in [
+        ("wrong", Some(right), None),
+        ("wrong", Some(&format!("{right}\n")), None),
+        (right, Some(" \n"), None),
+        (right, None, None),
+        ("wrong", Some("wrong"), Some(right)),
+    ] {
+        let file = server.kubeconfig(server.port, token);
+        let token_file = file.with_extension("token");
+        contents.inspect(|contents| std::fs::write(&token_file, contents).unwrap());
+        replace(&file, "token: ", &format!("tokenFile: '{}', token: ", token_file.display()));
+
+        let mut config = namespace.config_at(server.port).kubeconfig(file);
+        if let Some(token) = callback.map(Credentials::from_password) {
+            let fetch = move |_| std::future::ready(Ok::<_, lock_core::Error>(token.clone()));
+            config = config.credentials(CredentialSource::from_fn(fetch));
+        }
+        patient(config).await.inspect("k").await.unwrap();
+    }
 }
 
 #[tokio::test]
