@@ -51,6 +51,7 @@ pub(super) struct Recalled {
 }
 
 /// What a server's data says about a holder.
+#[derive(Debug, PartialEq)]
 pub(super) enum Verdict {
     /// The server has the holder's lease, or has seen it released.
     Known,
@@ -103,10 +104,10 @@ impl Holder {
     /// [`Verdict::Shortened`].
     pub(super) fn judge(&self, found: &Recalled, ttl: Duration, shortened: Option<u64>) -> Verdict {
         let Lease { token, ends } = self.lease;
-        match found.ends.filter(|_| found.token == token) {
-            Some(known) if known + ROUNDING_MS < ends => return Verdict::Shortened(known),
-            Some(_) => return Verdict::Known,
-            None => {}
+        let lacks_nothing = found.token >= token && self.note.is_some_and(|it| found.note >= it);
+        if let Some(known) = found.ends.filter(|_| found.token == token) {
+            let lacks_renewal = !lacks_nothing && known + ROUNDING_MS < ends;
+            return if lacks_renewal { Verdict::Shortened(known) } else { Verdict::Known };
         }
 
         // A lease that is gone before its end was released. Later, it may instead have expired for
@@ -114,8 +115,6 @@ impl Holder {
         let would_run = |ends| found.now + ROUNDING_MS < ends;
         let last_ends =
             if found.token > token { Lease::granted(found.token, ttl).ends } else { ends };
-        let lacks_nothing = found.token >= token && self.note.is_some_and(|it| found.note >= it);
-
         let is_known = lacks_nothing && (found.is_held || would_run(last_ends));
         if is_known || shortened.is_some_and(would_run) { Verdict::Known } else { Verdict::Unknown }
     }
@@ -147,5 +146,43 @@ impl BoundClaim {
             ends: u64::try_from(left).ok().filter(|_| is_exclusive).map(|left| now + left),
             note: Lease { token: noted_token, ends: noted_ends },
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TTL: Duration = Duration::from_secs(30);
+
+    /// A lease that was granted after 100 seconds.
+    const SEEN: Lease = Lease { token: 100_000_000, ends: 130_000 };
+
+    fn judge(found: &Recalled) -> Verdict {
+        Holder::noted(SEEN, None).judge(found, TTL, None)
+    }
+
+    /// Returns what a server with the note says about a free key.
+    fn free(now: u64, token: u64) -> Recalled {
+        Recalled { now, token, is_held: false, ends: None, note: SEEN }
+    }
+
+    #[test]
+    fn free_key_proves_a_release_only_while_the_last_lease_would_run() {
+        assert_eq!(judge(&free(129_000, SEEN.token)), Verdict::Known);
+        assert_eq!(judge(&free(130_000, SEEN.token)), Verdict::Unknown);
+
+        let later = 120_000_000;
+        assert_eq!(judge(&free(149_000, later)), Verdict::Known);
+        assert_eq!(judge(&free(150_000, later)), Verdict::Unknown);
+    }
+
+    #[test]
+    fn note_tells_a_shortened_lease_from_a_lost_renewal() {
+        let held = Recalled { is_held: true, ends: Some(120_000), ..free(110_000, SEEN.token) };
+        assert_eq!(judge(&held), Verdict::Known);
+
+        let note = Lease { ends: 120_000, ..SEEN };
+        assert_eq!(judge(&Recalled { note, ..held }), Verdict::Shortened(120_000));
     }
 }

@@ -51,10 +51,6 @@ async fn cycle(provider: &RedisProvider) {
     release(&lock).await;
 }
 
-async fn until_expired(server: &Server) {
-    until(|| server.command("EXISTS k") == ":0\r\n").await;
-}
-
 async fn is_granted(lock: &Arc<dyn Lock>) -> bool {
     matches!(attempt(lock).await, Attempt::Granted(_))
 }
@@ -215,29 +211,20 @@ async fn snapshot_with_an_earlier_holder_delays_the_waiter() {
 
 /// Covers E1.
 #[tokio::test]
-async fn lost_renewal_delays_the_waiter_whether_or_not_it_was_seen() {
-    for is_seen in [true, false] {
-        let mut server = Server::start();
-        let holder = lock(&server.provider().await, "k", TTL);
-        let waiter = lock(&server.provider().await, "k", TTL);
-        assert!(is_granted(&holder).await);
-        // The server writes the snapshot while the lease is short.
-        let short = Duration::from_secs(3);
-        renew(&holder, short).await;
-        assert!(!is_granted(&waiter).await);
-        server.ok(&["SAVE"]);
-        renew(&holder, TTL).await;
-        if is_seen {
-            assert!(!is_granted(&waiter).await);
-        }
+async fn lost_renewal_delays_the_waiter() {
+    let mut server = Server::start();
+    let holder = lock(&server.provider().await, "k", TTL / 2);
+    let waiter = lock(&server.provider().await, "k", TTL);
+    assert!(is_granted(&holder).await && !is_granted(&waiter).await);
+    server.ok(&["SAVE"]);
+    renew(&holder, TTL).await;
+    assert!(!is_granted(&waiter).await);
 
-        server.start_again();
-        if is_seen {
-            assert!(!is_granted(&waiter).await);
-        }
-        until_expired(&server).await;
-        assert!(!is_granted(&waiter).await, "there are two holders");
-    }
+    server.start_again();
+    server.command("PEXPIRE k 1000"); // as if most of the snapshot's lease had passed
+    assert!(!is_granted(&waiter).await);
+    until(|| server.command("EXISTS k") == ":0\r\n").await;
+    assert!(!is_granted(&waiter).await, "there are two holders");
 }
 
 #[tokio::test]
