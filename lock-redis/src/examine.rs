@@ -1,16 +1,14 @@
 //! Reports server settings that put locks at risk.
 
+use std::collections::HashMap;
+
 use async_trait::async_trait;
 use lock_core::Result;
 use lock_core::backend::{Examine, Finding};
 use redis::InfoDict;
 
 use crate::net::checks::serves_every_slot;
-#[cfg(feature = "sentinel")]
-use crate::net::endpoint::Endpoint;
 use crate::net::links::Links;
-#[cfg(feature = "sentinel")]
-use crate::net::sentinel::Deployment;
 use crate::provider::RedisProvider;
 
 const WITHOUT_INFO: &str = "the version, eviction policy, memory, persistence, replicas and \
@@ -26,8 +24,9 @@ impl Examine for RedisProvider {
             all.push(Finding::unknown(WITHOUT_INFO));
             Vec::new()
         });
+        let settles = self.store.node_mark.is_some();
         for (address, info) in &infos {
-            let mut findings = analyze(info, links.replicas(), self.store.node_mark.is_some());
+            let mut findings = analyze(info, links.replicas(), settles);
             if !address.is_empty() {
                 findings.iter_mut().for_each(|one| one.what = format!("{address}: {}", one.what));
             }
@@ -35,12 +34,9 @@ impl Examine for RedisProvider {
         }
 
         if !links.is_cluster() {
-            all.extend(examine_slots(links, infos.first().map(|(_, info)| info)).await?);
-        }
-
-        #[cfg(feature = "sentinel")]
-        if let Some(Endpoint::Sentinel(deployment)) = links.endpoint() {
-            all.extend(examine_sentinels(deployment).await);
+            let info = infos.first().map(|(_, info)| info);
+            all.extend(examine_slots(links, info).await?);
+            all.extend(examine_sentinels(links, info.filter(|_| !settles)).await?);
         }
 
         // The driver leaves out the masters that it has no connection to.
@@ -57,26 +53,34 @@ impl Examine for RedisProvider {
     }
 }
 
-/// Reports the sentinels that could start a failover without this client noticing.
-#[cfg(feature = "sentinel")]
-async fn examine_sentinels(deployment: &Deployment) -> Vec<Finding> {
-    let unfollowed = deployment.unfollowed().await;
-    if unfollowed.is_empty() {
-        return vec![Finding::fine("every sentinel announces its failovers to this client")];
+/// Reports sentinels that could start a failover without this client noticing.
+async fn examine_sentinels(links: &Links, info: Option<&InfoDict>) -> Result<Vec<Finding>> {
+    #[cfg(feature = "sentinel")]
+    if let Some(crate::net::endpoint::Endpoint::Sentinel(deployment)) = links.endpoint() {
+        return Ok(deployment.examine().await);
     }
 
-    let report = |(address, error): (String, lock_core::Error)| {
-        let remedy = if error.is_denied() {
-            "Permit `+subscribe &*` to the sentinels' user, and name every sentinel in the URL."
-        } else {
-            "Restore it, or name every sentinel in the URL by an address that clients can use."
-        };
-        Finding::problem(
-            format!("the events of the sentinel {address} cannot be followed: {error}"),
-            format!("A failover that it starts can give two holders, and lose writes. {remedy}"),
-        )
-    };
-    unfollowed.into_iter().map(report).collect()
+    // Each sentinel subscribes to one channel on the servers that it monitors.
+    let has = |name| info.and_then(|info| info.get::<u64>(name)).is_some_and(|count| count > 0);
+    if !has("pubsub_channels") {
+        return Ok(Vec::new());
+    }
+    let query = redis::cmd("PUBSUB").arg(&["NUMSUB", "__sentinel__:hello"]).clone();
+
+    Ok(match links.ask_only_server::<HashMap<String, u64>>(&query).await? {
+        Some(subscribers) if subscribers.values().any(|count| *count > 0) => {
+            vec![Finding::problem(
+                "the server has sentinels, but this client does not follow them",
+                "A planned failover can give two holders, and lose about ten seconds of writes. \
+             Connect to the sentinels with `redis+sentinel://`.",
+            )]
+        }
+        None if has("connected_slaves") => vec![Finding::unknown(
+            "whether the server has sentinels is unknown, because it refuses `PUBSUB NUMSUB`; \
+             check that as another user, and if it has, write `redis+sentinel://`",
+        )],
+        _ => Vec::new(),
+    })
 }
 
 /// Reports a single server that is a cluster node on which only some keys can be locked.

@@ -1,12 +1,13 @@
-//! What connecting logs about a cluster on which only some keys can be locked.
+//! What connecting logs about a deployment that is only partly usable.
 
 use std::cell::RefCell;
 use std::io;
-use std::sync::Once;
+use std::sync::{Mutex, Once};
+use std::time::Duration;
 
 use lock_core::LockClient;
 use lock_harness::Port;
-use lock_harness::redis::{Cluster, PASSWORD, Server};
+use lock_harness::redis::{Cluster, PASSWORD, Sentinels, Server};
 use lock_redis::{RedisConfig, RedisProvider};
 
 use crate::support::{Connect as _, released};
@@ -15,11 +16,15 @@ thread_local! {
     static LOG: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
+/// The log of all threads, including the library's own.
+static WHOLE_LOG: Mutex<String> = Mutex::new(String::new());
+
 /// Keeps each thread's log apart, so a test must run on a single one.
 struct ThreadLog;
 
 impl io::Write for ThreadLog {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        WHOLE_LOG.lock().unwrap().push_str(&String::from_utf8_lossy(bytes));
         // Other tests' threads may log while they end.
         let _ = LOG.try_with(|log| log.borrow_mut().extend_from_slice(bytes));
         Ok(bytes.len())
@@ -90,4 +95,24 @@ async fn server_with_every_slot_causes_no_warning() {
     assert_eq!(connect(server.config()).await.1, "");
     let commands = server.command("INFO commandstats");
     assert!(!commands.contains("cmdstat_cluster"), "{commands}");
+}
+
+#[tokio::test]
+async fn denied_subscription_to_the_sentinels_is_logged_once() {
+    let deployment = Sentinels::start(Duration::from_secs(600));
+    for sentinel in &deployment.sentinels {
+        sentinel.command(&format!("ACL SETUSER observer on >{PASSWORD} resetchannels +@all"));
+    }
+    let config = deployment.config().sentinel_user("observer").sentinel_password(PASSWORD);
+    let (locks, _) = connect(config).await;
+    let findings = format!("{:?}", locks.examine().await.unwrap());
+    assert_eq!(findings.matches("cannot be followed").count(), 3, "{findings}");
+    assert!(!findings.contains("<prefix>"), "{findings}");
+
+    let log = WHOLE_LOG.lock().unwrap().clone();
+    let is_ours = |line: &&str| {
+        deployment.sentinels.iter().any(|one| line.contains(&format!(":{} cannot", one.port)))
+    };
+    let warnings: Vec<_> = log.lines().filter(is_ours).collect();
+    assert!(warnings.len() == 1 && warnings[0].contains("`+subscribe &*`"), "{warnings:?}");
 }

@@ -142,6 +142,13 @@ impl Server {
         self.start_again_with(&[]);
     }
 
+    /// Like [`start_again`](Self::start_again), on another port.
+    pub fn start_elsewhere(&mut self) {
+        self.ports.swap(0, 1);
+        self.port = self.ports[0].number();
+        self.start_again();
+    }
+
     pub(super) fn start_again_with(&mut self, more_arguments: &[String]) {
         self.kill();
         let arguments = [&self.arguments, more_arguments].concat();

@@ -1,198 +1,164 @@
-//! Follows the events of every sentinel, since any of them may be told to fail over.
-//!
-//! The tasks run on the background runtime. Renewals continue there while the application's runtime
-//! is blocked, and must not go to a master that has been replaced.
+//! Receives the events of one sentinel.
 
-use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::__private::{background, locked, spawn_may_block};
-use lock_core::Result;
+use lock_core::__private::locked;
+use lock_core::{Error, ErrorKind, Result};
 use redis::aio::MultiplexedConnection;
-use redis::{Msg, ProtocolVersion, PushInfo, PushKind, RedisResult};
-use tokio::runtime::Handle;
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
-use tokio::time::sleep;
+use redis::{Msg, ProtocolVersion, PushInfo, PushKind, RedisResult, Value};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
-use super::report::{Report, request_peers};
-use super::{Access, Address, Deployment, Shared};
+use super::findings::denial;
+use super::peers::{Followed, Roster};
+use super::report::View;
+use super::{Access, Address, Shared};
 use crate::config::timeouts::Timeouts;
 use crate::connect_error::explain_announced;
+use crate::net::checks::unless_withheld;
 
 const FAILOVER_BEGINS: &str = "+try-failover";
-/// The sentinel in charge has seen the promotion.
-const REPLICA_PROMOTED: &str = "+failover-state-reconf-slaves";
 const MASTER_SWITCHED: &str = "+switch-master";
-/// A sentinel has appeared, or a server or sentinel has come back.
-const PEER_EVENTS: [&str; 2] = ["+sentinel", "-sdown"];
+/// The stages of a failover. At the third, the sentinel in charge has seen the promotion.
+const FAILOVER_EVENTS: [&str; 4] =
+    [FAILOVER_BEGINS, "+elected-leader", "+failover-state-reconf-slaves", MASTER_SWITCHED];
+/// A sentinel has appeared or moved, or a server or sentinel has gone or come back.
+const PEER_EVENTS: [&str; 4] = ["+sentinel", "+sentinel-address-switch", "+sdown", "-sdown"];
 
-/// The first and the longest pause before subscribing again.
-const MIN_RETRY: Duration = Duration::from_millis(50);
-const MAX_RETRY: Duration = Duration::from_secs(1);
-
-/// Starts following the sentinels, until the result is dropped.
-pub(super) fn follow_all(deployment: &Arc<Deployment>) -> JoinSet<()> {
-    let runtime = background().unwrap_or_else(Handle::current);
-    let mut task = JoinSet::new();
-    task.spawn_on(supervise(Arc::clone(&deployment.shared), Arc::downgrade(deployment)), &runtime);
-    task
-}
-
-/// Keeps one task for each sentinel that is configured, or known to one that is followed.
-async fn supervise(shared: Arc<Shared>, deployment: Weak<Deployment>) {
-    let mut followed = shared.followed.subscribe();
-    let mut tasks = HashMap::new();
-    loop {
-        let mut wanted: HashSet<_> = shared.sentinels.hosts.iter().cloned().collect();
-        for (host, peers) in &*followed.borrow_and_update() {
-            wanted.extend(peers.iter().chain([host]).cloned());
-        }
-
-        tasks.retain(|host, _| wanted.contains(host));
-        for host in wanted {
-            tasks.entry(host.clone()).or_insert_with(|| {
-                let mut task = JoinSet::new();
-                task.spawn(follow(Arc::clone(&shared), Weak::clone(&deployment), host));
-                task
-            });
-        }
-        let _ = followed.changed().await;
-    }
-}
-
-/// Follows one sentinel, and subscribes again whenever that ends.
-async fn follow(shared: Arc<Shared>, deployment: Weak<Deployment>, host: Address) {
-    let mut pause = MIN_RETRY;
-    loop {
-        let Some(access) = shared.access() else { return };
-
-        // Connecting reads the system's root certificates, which blocks.
-        let opening = Subscription::open(Arc::clone(&shared), host.clone(), access.clone());
-        let Ok(opened) = spawn_may_block(opening).await else { return };
-
-        match opened {
-            Ok(mut subscription) => {
-                if subscription.listen(&shared, &host).await.is_ok() {
-                    pause = MIN_RETRY;
-                }
-                shared.followed.send_modify(|followed| drop(followed.remove(&host)));
-            }
-            Err(error) if error.is_unavailable() => {}
-            Err(_) => {
-                let _ = spawn_may_block(refresh_access(Weak::clone(&deployment))).await;
-                if shared.access().as_ref() == Some(&access) {
-                    sleep(Timeouts::DENIED_BACKOFF).await;
-                }
-            }
-        }
-        sleep(pause).await;
-        pause = MAX_RETRY.min(2 * pause);
-    }
-}
-
-/// Opens a connection as a request would, which picks up rotated passwords and certificates.
-async fn refresh_access(deployment: Weak<Deployment>) {
-    let Some(deployment) = deployment.upgrade() else { return };
-    let settings = &deployment.shared.connection_settings();
-    let connect = |master: redis::Client| async move {
-        let opened = master.get_multiplexed_async_connection_with_config(settings).await;
-        opened.map_err(explain_announced)
-    };
-    let _ = deployment.open(connect).await;
-}
+/// How often a subscription is tested, and how long it may take to respond. TCP keepalive would
+/// only show that a proxy in between is alive.
+const HEARTBEAT: Duration = Duration::from_secs(2);
 
 /// A connection that receives one sentinel's events.
 pub(super) struct Subscription {
-    pub(super) connection: MultiplexedConnection,
-    /// The pushes that do not concern a failover.
-    others: mpsc::UnboundedReceiver<PushKind>,
+    connection: MultiplexedConnection,
+    /// Signals that the sentinel's view has changed, or that the connection has closed.
+    changed: Arc<Notify>,
 }
 
 impl Subscription {
     pub(super) async fn open(shared: Arc<Shared>, host: Address, access: Access) -> Result<Self> {
         let client = shared.client(&host, &access, ProtocolVersion::RESP3)?;
-        let (sender, others) = mpsc::unbounded_channel();
+        let changed = Arc::new(Notify::new());
+
+        // The shared state will own a handle to this connection.
+        let listener = Arc::downgrade(&shared);
+        let signal = Arc::clone(&changed);
         let settings = shared.connection_settings().set_push_sender(move |push: PushInfo| {
-            let kind = push.kind.clone();
-            let message = Msg::from_push_info(push);
-            match message.filter(|message| !PEER_EVENTS.contains(&message.get_channel_name())) {
-                Some(message) => shared.handle_failover_event(&message),
-                None => drop(sender.send(kind)),
+            if push.kind == PushKind::Disconnection {
+                signal.notify_one();
+            } else if let Some((message, shared)) =
+                Msg::from_push_info(push).zip(listener.upgrade())
+            {
+                shared.handle_event(&message, &signal);
             }
             Ok::<_, Infallible>(())
         });
 
-        let subscribing = async {
-            let opening = client.get_multiplexed_async_connection_with_config(&settings);
-            let mut connection = opening.await?;
-            // One at a time, because older drivers expect a single confirmation.
-            for channel in [FAILOVER_BEGINS, REPLICA_PROMOTED, MASTER_SWITCHED] {
-                connection.subscribe(channel).await?;
-            }
-            Ok(Self { connection, others })
-        };
-        subscribing.await.map_err(explain_announced)
+        let opened = client.get_multiplexed_async_connection_with_config(&settings).await;
+        Ok(Self { connection: opened.map_err(explain_announced)?, changed })
     }
 
-    /// Returns once the connection has closed.
-    async fn listen(&mut self, shared: &Shared, host: &Address) -> RedisResult<()> {
-        let service = &shared.sentinels.service;
-        for channel in PEER_EVENTS {
-            let _ = self.connection.subscribe(channel).await; // the user may lack this one
+    /// Follows the sentinel until the connection has closed or gone silent.
+    ///
+    /// # Errors
+    ///
+    /// Fails if it cannot begin, with [`ErrorKind::Foreign`] if this is the wrong sentinel.
+    pub(super) async fn listen(self, shared: &Shared, host: &Address) -> Result<()> {
+        let followed = self.subscribe(shared).await.map_err(explain_announced)?;
+        if !shared.sentinels.hosts.contains(host)
+            && !Roster::new(&shared.attempts.borrow()).confirms(host, &followed.view)
+        {
+            let message = "that address leads to a different sentinel than the one announced";
+            return Err(Error::new(ErrorKind::Foreign, message));
         }
 
+        shared.record(host, followed);
+
+        // Subscribing again now and then picks up a permission that has been granted since.
         loop {
-            let report = Report::request(&mut self.connection, service).await?;
-            let peers = match &report {
-                Some(report) if shared.lacks_sentinels(report) => {
-                    request_peers(&mut self.connection, service).await?.unwrap_or_default()
-                }
-                _ => Vec::new(),
-            };
-            let is_new = !shared.followed.borrow().contains_key(host);
-            shared.followed.send_modify(|followed| drop(followed.insert(host.clone(), peers)));
-
-            // A failover may have begun before the subscription.
-            if is_new && report.is_some_and(|one| one.supersedes(locked(&shared.latest).epoch)) {
-                shared.terms.send_replace(());
+            tokio::select! {
+                () = until_silent(self.connection.clone()) => return Ok(()),
+                _ = timeout(Timeouts::DENIED_BACKOFF, self.changed.notified()) => {}
             }
+            let Ok(followed) = self.subscribe(shared).await else { return Ok(()) };
+            shared.record(host, followed);
+        }
+    }
 
-            loop {
-                match self.others.recv().await {
-                    Some(PushKind::Disconnection) | None => return Ok(()),
-                    Some(PushKind::Message) => break,
-                    Some(_) => {}
-                }
-            }
+    /// Subscribes to the permitted channels and then requests the view, in one round trip.
+    async fn subscribe(&self, shared: &Shared) -> RedisResult<Followed> {
+        // One command for each, because a denied channel would fail the others.
+        let mut commands = redis::pipe();
+        for channel in FAILOVER_EVENTS.iter().chain(&PEER_EVENTS) {
+            commands.cmd("SUBSCRIBE").arg(channel);
+        }
+
+        let mut connection = self.connection.clone();
+        let (replies, view) = tokio::try_join!(
+            biased;
+            connection.send_packed_commands(&commands, 0, commands.len()),
+            View::request(&self.connection, &shared.sentinels.service)
+        )?;
+        let is_denied = replies.iter().any(|reply| matches!(reply, Value::ServerError(_)));
+        Ok(Followed { connection, view, is_denied })
+    }
+}
+
+/// Returns once the sentinel has failed to answer a heartbeat.
+async fn until_silent(mut connection: MultiplexedConnection) {
+    // Unlike `PING`, this needs no permission.
+    let hello = redis::cmd("HELLO").arg(3).clone();
+    loop {
+        tokio::time::sleep(HEARTBEAT).await;
+        let reply = timeout(HEARTBEAT, hello.exec_async(&mut connection)).await;
+        if !reply.is_ok_and(|reply| unless_withheld(reply).is_ok()) {
+            return;
         }
     }
 }
 
 impl Shared {
-    pub(super) fn access(&self) -> Option<Access> {
-        locked(&self.latest).access.clone()
+    /// Publishes a sentinel's view, and ends the term if a failover began before the subscription.
+    fn record(&self, host: &Address, followed: Followed) {
+        if followed.is_denied {
+            self.warn_once(host, &denial());
+        }
+
+        let epoch = locked(&self.latest).epoch;
+        let stage = followed.view.report.as_ref().and_then(|report| report.stage(epoch));
+
+        // In one step, so that the next survey includes this sentinel, and no connection that waits
+        // for it is still current.
+        self.attempts.send_modify(|attempts| {
+            let is_new = !matches!(attempts.insert(host.clone(), Ok(followed)), Some(Ok(_)));
+            if is_new && stage.is_some() {
+                self.terms.send_replace(());
+            }
+        });
     }
 
-    /// Returns whether there are more sentinels than the configuration names.
-    pub(super) fn lacks_sentinels(&self, report: &Report) -> bool {
-        report.other_sentinels >= self.sentinels.hosts.len()
-    }
-
-    /// Ends the term if the event is about this master.
-    fn handle_failover_event(&self, message: &Msg) {
-        // The text is `<name> <addresses>` for a switch, and otherwise `master <name> <address>`.
+    /// Ends the term if the event is about a failover of this master, and signals a `changed` view.
+    fn handle_event(&self, message: &Msg, changed: &Notify) {
+        // One sentinel may monitor several masters, and announces its peers under any of them.
         let channel = message.get_channel_name();
+        if PEER_EVENTS.contains(&channel) {
+            return changed.notify_one();
+        }
+
+        // The text is `<name> <addresses>` for a switch, and otherwise `master <name> <address>`.
         let text = String::from_utf8_lossy(message.get_payload_bytes());
         let name = text.split(' ').nth(usize::from(channel != MASTER_SWITCHED));
         if name != Some(&self.sentinels.service) {
             return;
         }
 
-        if channel == FAILOVER_BEGINS {
-            locked(&self.latest).failover_since = None; // each failover gets the whole pause
+        match channel {
+            FAILOVER_BEGINS => locked(&self.latest).pause = None, // each gets the whole pause
+            MASTER_SWITCHED => changed.notify_one(),
+            _ => {}
         }
         self.terms.send_replace(());
     }

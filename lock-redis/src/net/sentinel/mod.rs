@@ -2,19 +2,22 @@
 //!
 //! In a planned failover, the old master accepts writes for about ten seconds after a replica has
 //! been promoted, and then discards them. No request fails in the meantime, and `+switch-master`
-//! comes a second too late. The only early warning is `+try-failover`, which the sentinel in charge
-//! publishes about 200 ms before the promotion.
+//! comes a second too late. The only early warnings come from the sentinel in charge. It publishes
+//! `+try-failover` when it is told to fail over, and `+elected-leader` once it acts, about 200 ms
+//! before the promotion.
 //!
-//! That event ends the current [`Term`], whose connections then carry no more requests. A new
+//! Each of them ends the current [`Term`], whose connections then carry no more requests. A new
 //! connection waits until the sentinels report the outcome.
 
 mod events;
-mod probe;
+mod findings;
+mod follow;
+mod pause;
+mod peers;
 mod report;
 mod survey;
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, Once, OnceLock};
 use std::time::{Duration, Instant};
 
 use lock_core::__private::locked;
@@ -22,18 +25,20 @@ use lock_core::Result;
 use lock_core::connection::{Login, Secrets};
 use redis::{Client, ProtocolVersion};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use self::follow::Follower;
+use self::pause::Pause;
+use self::peers::Attempts;
+use self::report::Report;
 use self::survey::Verdict;
 use super::slot::Term;
 use crate::config::driver::{Connector, user};
 use crate::config::topology::Sentinels;
 use crate::connect_error::at_master;
 
-/// The longest that new connections wait for a failover. If the chosen replica has failed, the
-/// sentinel gives up only after minutes, while the old master goes on working.
-const MAX_PAUSE: Duration = Duration::from_secs(3);
+/// The longest that a new client waits for its subscriptions, once it has reached the master.
+const SETTLE_TIME: Duration = Duration::from_millis(450);
 
 /// How often the sentinels are asked about a failover in progress, unless an event comes first.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -45,8 +50,8 @@ type Address = (String, u16);
 pub(crate) struct Deployment {
     shared: Arc<Shared>,
     login: Login,
-    /// The task that follows the sentinels' events. It starts once a master has been found.
-    follower: OnceLock<JoinSet<()>>,
+    /// Starts once a sentinel has accepted the login, and knows the master.
+    follower: OnceLock<Follower>,
 }
 
 /// What a deployment shares with the tasks that follow its sentinels.
@@ -55,9 +60,11 @@ struct Shared {
     sentinels: Sentinels,
     /// Changes whenever a term ends.
     terms: watch::Sender<()>,
-    /// The sentinels with an open subscription, and the others that each of them knows.
-    followed: watch::Sender<HashMap<Address, Vec<Address>>>,
+    /// The sentinels that are followed, and why the others are not.
+    attempts: watch::Sender<Attempts>,
     latest: Mutex<Latest>,
+    /// Guards the warning that a sentinel has rejected this client.
+    warning: Once,
 }
 
 /// What the latest survey of the sentinels has shown.
@@ -67,8 +74,8 @@ struct Latest {
     access: Option<Access>,
     /// The epoch of the master's configuration.
     epoch: u64,
-    /// When the current failover was first seen.
-    failover_since: Option<Instant>,
+    /// Set during a failover.
+    pause: Option<Pause>,
 }
 
 /// What a connection to a sentinel needs.
@@ -86,8 +93,9 @@ impl Deployment {
             connector: Arc::clone(connector),
             sentinels: sentinels.clone(),
             terms: watch::Sender::default(),
-            followed: watch::Sender::default(),
+            attempts: watch::Sender::default(),
             latest: Mutex::default(),
+            warning: Once::new(),
         };
         Self {
             shared: Arc::new(shared),
@@ -116,38 +124,61 @@ impl Deployment {
             self.connector().login.open(move |secrets| {
                 let access = Access { login: login.clone(), secrets: secrets.clone() };
                 async move {
-                    let ((host, port), term) = self.shared.find_master(access).await?;
-                    self.follower.get_or_init(|| events::follow_all(self));
+                    let ((host, port), term) = self.find_master(access).await?;
 
+                    let began = Instant::now();
                     let master = self.connector().config.master_client(&host, port, &secrets)?;
                     let failed = |error| at_master(&format!("{host}:{port}"), &error);
-                    Ok((connect(master).await.map_err(failed)?, secrets, term))
+                    let connection = connect(master).await.map_err(failed)?;
+
+                    // A sentinel that the URL omits may have begun a failover. If so, subscribing
+                    // to it ends the term.
+                    if let Some(follower) = self.follower.get() {
+                        self.shared.settle(follower.started + began.elapsed() + SETTLE_TIME).await;
+                    }
+                    Ok((connection, secrets, term))
                 }
             })
         };
         self.login.open(open).await
     }
+
+    /// Returns the master's address, after waiting for any failover that is in progress.
+    async fn find_master(self: &Arc<Self>, access: Access) -> Result<(Address, Term)> {
+        let shared = &self.shared;
+        let start_following = |&Report { epoch, .. }: &Report| {
+            self.follower.get_or_init(|| {
+                *locked(&shared.latest) =
+                    Latest { access: Some(access.clone()), epoch, pause: None };
+                Follower::start(self)
+            });
+        };
+
+        loop {
+            let mut term = shared.terms.subscribe();
+            let Verdict { master, epoch, failover } =
+                shared.survey(&access, start_following).await?;
+
+            let now = Instant::now();
+            let remaining = {
+                let mut latest = locked(&shared.latest);
+                let pause = failover.map(|stage| {
+                    latest.pause.unwrap_or(Pause::new(stage, now)).advance(stage, now)
+                });
+                *latest = Latest { access: Some(access.clone()), epoch, pause };
+                pause.map_or(Duration::ZERO, |pause| pause.remaining(now))
+            };
+            if remaining.is_zero() {
+                return Ok((master?, Term(term)));
+            }
+            let _ = timeout(POLL_INTERVAL.min(remaining), term.changed()).await;
+        }
+    }
 }
 
 impl Shared {
-    /// Returns the master's address, after waiting for any failover that is in progress.
-    async fn find_master(&self, access: Access) -> Result<(Address, Term)> {
-        loop {
-            let mut term = self.terms.subscribe();
-            let Verdict { master, epoch, is_changing } = self.survey(&access).await?;
-
-            let paused_for = {
-                let mut latest = locked(&self.latest);
-                let since = latest.failover_since.unwrap_or_else(Instant::now);
-                let failover_since = is_changing.then_some(since);
-                *latest = Latest { access: Some(access.clone()), epoch, failover_since };
-                failover_since.map(|since| since.elapsed())
-            };
-            if paused_for.is_none_or(|time| time >= MAX_PAUSE) {
-                return Ok((master?, Term(term)));
-            }
-            let _ = timeout(POLL_INTERVAL, term.changed()).await;
-        }
+    fn access(&self) -> Option<Access> {
+        locked(&self.latest).access.clone()
     }
 
     /// Returns a client for one sentinel.

@@ -1,24 +1,28 @@
 //! What one sentinel says about the master, and about the other sentinels.
 
+use std::cmp::Ordering;
 use std::collections::HashMap;
 
 use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
 
 use super::Address;
+use super::pause::Stage;
 use crate::net::checks::unless_withheld;
 
 type Fields = HashMap<String, String>;
 
-/// One sentinel's view of the master.
-#[derive(Debug)]
+/// What one sentinel knows about the master.
+#[derive(Debug, Default)]
 pub(super) struct Report {
     /// Each failover that has promoted a replica raises this number.
     pub(super) epoch: u64,
     /// `None` if the master is down, or if this user may not ask for its successor.
     pub(super) master: Option<Address>,
-    /// Whether this sentinel has begun a failover, and cannot name the new master yet.
-    pub(super) is_replacing: bool,
+    /// The master's address, even if it is down or being replaced.
+    pub(super) monitored: Option<Address>,
+    /// Set if this sentinel has begun a failover, and cannot name the new master yet.
+    pub(super) failover: Option<Stage>,
     pub(super) other_sentinels: usize,
 }
 
@@ -40,31 +44,69 @@ impl Report {
             let successor = sentinel_command(&["GET-MASTER-ADDR-BY-NAME", service]);
             unless_withheld(successor.query_async(sentinel).await)?
         } else {
-            working_address(&fields)
+            address(&fields).filter(|_| is_up(&fields))
+        };
+        let failover = match state {
+            None => None,
+            Some("wait_start") => Some(Stage::Announced),
+            Some(_) if has_promoted && master.is_some() => None,
+            Some(_) => Some(Stage::Promoting),
         };
 
         Ok(Some(Self {
             epoch: number(&fields, "config-epoch").unwrap_or_default(),
-            is_replacing: state.is_some() && !(has_promoted && master.is_some()),
             master,
+            monitored: address(&fields),
+            failover,
             other_sentinels: number(&fields, "num-other-sentinels").unwrap_or_default(),
         }))
     }
 
-    /// Returns whether the master of `epoch` has been replaced, or is about to be.
-    pub(super) fn supersedes(&self, epoch: u64) -> bool {
-        self.epoch > epoch || self.epoch == epoch && self.is_replacing
+    /// Returns how far the replacement of the master of `epoch` has come, if it has begun.
+    pub(super) fn stage(&self, epoch: u64) -> Option<Stage> {
+        match self.epoch.cmp(&epoch) {
+            Ordering::Less => None,
+            Ordering::Equal => self.failover,
+            Ordering::Greater => Some(Stage::Promoting),
+        }
     }
 }
 
-/// Returns the other sentinels that are up, or `None` if this user may not ask for them.
-pub(super) async fn request_peers(
-    sentinel: &mut MultiplexedConnection,
-    service: &str,
-) -> RedisResult<Option<Vec<Address>>> {
-    let reply = sentinel_command(&["SENTINELS", service]).query_async(sentinel).await;
-    let peers: Option<Vec<Fields>> = unless_withheld(reply)?;
-    Ok(peers.map(|peers| peers.iter().filter_map(working_address).collect()))
+/// What one sentinel knows about the master and the other sentinels.
+pub(super) struct View {
+    pub(super) report: Option<Report>,
+    /// `None` if this user may not ask for them.
+    pub(super) peers: Option<Vec<Peer>>,
+}
+
+/// A sentinel, as another one announces it.
+pub(super) struct Peer {
+    pub(super) id: String,
+    pub(super) address: Address,
+    pub(super) is_up: bool,
+}
+
+impl View {
+    pub(super) async fn request(
+        sentinel: &MultiplexedConnection,
+        service: &str,
+    ) -> RedisResult<Self> {
+        let report = async { Report::request(&mut sentinel.clone(), service).await };
+        let peers = async {
+            let command = sentinel_command(&["SENTINELS", service]);
+            unless_withheld::<Vec<Fields>>(command.query_async(&mut sentinel.clone()).await)
+        };
+        let (report, peers) = tokio::try_join!(report, peers)?;
+        Ok(Self { report, peers: peers.map(|peers| peers.iter().filter_map(peer).collect()) })
+    }
+
+    pub(super) fn lists(&self, id: &str) -> bool {
+        self.peers.iter().flatten().any(|peer| peer.id == id)
+    }
+
+    pub(super) fn monitored(&self) -> Option<&Address> {
+        self.report.as_ref()?.monitored.as_ref()
+    }
 }
 
 fn sentinel_command(words: &[&str]) -> redis::Cmd {
@@ -73,10 +115,17 @@ fn sentinel_command(words: &[&str]) -> redis::Cmd {
     command
 }
 
-fn working_address(fields: &Fields) -> Option<Address> {
-    let is_down = fields.get("flags")?.split(',').any(|flag| matches!(flag, "s_down" | "o_down"));
-    let address = (fields.get("ip")?.clone(), number(fields, "port")?);
-    (!is_down).then_some(address)
+fn peer(fields: &Fields) -> Option<Peer> {
+    Some(Peer { id: fields.get("runid")?.clone(), address: address(fields)?, is_up: is_up(fields) })
+}
+
+fn address(fields: &Fields) -> Option<Address> {
+    Some((fields.get("ip")?.clone(), number(fields, "port")?))
+}
+
+fn is_up(fields: &Fields) -> bool {
+    let is_down = |flag| matches!(flag, "s_down" | "o_down");
+    fields.get("flags").is_some_and(|flags| !flags.split(',').any(is_down))
 }
 
 fn number<T: std::str::FromStr>(fields: &Fields, name: &str) -> Option<T> {

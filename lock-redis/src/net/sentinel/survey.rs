@@ -8,6 +8,7 @@ use redis::{AsyncConnectionConfig, ProtocolVersion};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
+use super::pause::Stage;
 use super::report::Report;
 use super::{Access, Address, Shared};
 use crate::connect_error::{Peer, explain};
@@ -19,24 +20,25 @@ const PATIENCE: Duration = Duration::from_millis(500);
 pub(super) struct Verdict {
     pub(super) master: Result<Address>,
     pub(super) epoch: u64,
-    /// Whether the master is being replaced, or its successor is not known yet.
-    pub(super) is_changing: bool,
+    /// Set if the master is being replaced, or its successor is not known yet.
+    pub(super) failover: Option<Stage>,
 }
 
 impl Shared {
-    /// Asks the configured sentinels, and any others that are being followed.
+    /// Asks the configured sentinels, and all that are being followed. Each report of a configured
+    /// one is passed to `on_report` as it arrives.
     ///
     /// # Errors
     ///
     /// Fails if none of the configured ones responds.
-    pub(super) async fn survey(&self, access: &Access) -> Result<Verdict> {
+    pub(super) async fn survey(
+        &self,
+        access: &Access,
+        on_report: impl Fn(&Report),
+    ) -> Result<Verdict> {
         let configured = &self.sentinels.hosts;
-        let mut hosts = configured.clone();
-        hosts
-            .extend(self.followed.borrow().keys().filter(|one| !configured.contains(one)).cloned());
-
         let mut requests = JoinSet::new();
-        for (index, host) in hosts.iter().enumerate() {
+        for (index, host) in configured.iter().enumerate() {
             let client = self.client(host, access, ProtocolVersion::RESP2)?;
             let service = self.sentinels.service.clone();
             let settings = self.connection_settings();
@@ -49,10 +51,19 @@ impl Shared {
             });
         }
 
+        // Behind a load balancer, a subscription may reach another sentinel than a new connection.
+        for (index, followed) in (configured.len()..).zip(self.attempts.borrow().values().flatten())
+        {
+            let mut connection = followed.connection.clone();
+            let service = self.sentinels.service.clone();
+            requests
+                .spawn(async move { (index, Report::request(&mut connection, &service).await) });
+        }
+
         // Only the sentinel in charge knows of a failover, so the first report is not enough.
         let began = Instant::now();
         let mut deadline = None;
-        let mut reports = Vec::from_iter(hosts.iter().map(|_| None));
+        let mut reports = Vec::from_iter((0..requests.len()).map(|_| None));
         let mut failure = None::<Error>;
         let mut has_response = false;
         loop {
@@ -65,7 +76,8 @@ impl Shared {
             match reply {
                 reply if index >= configured.len() => reports[index] = reply.ok().flatten(),
                 Ok(report) => {
-                    if report.is_some() {
+                    if let Some(report) = &report {
+                        on_report(report);
                         deadline.get_or_insert(began + 2 * began.elapsed() + PATIENCE);
                     }
                     has_response = true;
@@ -100,7 +112,7 @@ impl Shared {
 fn judge(configured: &[Option<Report>], announced: &[Option<Report>]) -> Verdict {
     let Some(epoch) = configured.iter().flatten().map(|report| report.epoch).max() else {
         let message = "the sentinels have no working master with this name; check the name";
-        return Verdict { master: Err(unavailable(message)), epoch: 0, is_changing: false };
+        return Verdict { master: Err(unavailable(message)), epoch: 0, failover: None };
     };
 
     let newest = configured.iter().flatten().filter(|report| report.epoch == epoch);
@@ -110,8 +122,8 @@ fn judge(configured: &[Option<Report>], announced: &[Option<Report>]) -> Verdict
         unavailable("the sentinels report that the master is down, and have not replaced it yet")
     });
 
-    let mut all = configured.iter().chain(announced).flatten();
-    Verdict { master, epoch, is_changing: all.any(|report| report.supersedes(epoch)) }
+    let all = configured.iter().chain(announced).flatten();
+    Verdict { master, epoch, failover: all.filter_map(|report| report.stage(epoch)).max() }
 }
 
 fn unavailable(message: &'static str) -> Error {
@@ -124,12 +136,12 @@ mod tests {
 
     fn report(epoch: u64, port: u16) -> Option<Report> {
         let master = Some((String::new(), port));
-        Some(Report { epoch, master, is_replacing: false, other_sentinels: 2 })
+        Some(Report { epoch, master, ..Report::default() })
     }
 
     fn port(configured: &[Option<Report>], announced: &[Option<Report>]) -> (u16, bool) {
         let verdict = judge(configured, announced);
-        (verdict.master.unwrap().1, verdict.is_changing)
+        (verdict.master.unwrap().1, verdict.failover.is_some())
     }
 
     #[test]
