@@ -5,14 +5,19 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lock_core::LockClient;
 use lock_core::backend::ProviderUrl;
 use lock_core::registry::ProviderRegistry;
 use lock_harness::postgres::{Pooler, Server};
-use lock_harness::{Tls, ca, certificate, untidy_certificate};
-use lock_postgres::rustls::pki_types::{CertificateDer, pem::PemObject as _};
+use lock_harness::proxy::Action;
+use lock_harness::{Proxy, Tls, ca, certificate, untidy_certificate, wait_until};
+use lock_postgres::rustls::SupportedProtocolVersion;
+use lock_postgres::rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
+use lock_postgres::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use lock_postgres::{PostgresConfig, PostgresProvider, rustls};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -145,6 +150,98 @@ async fn url_that_names_a_ca_never_connects_in_plain_text() {
     assert!(is_encrypted(&nameless, &option).await);
     let error = connect(&url(&nameless, &format!("{option}&sslmode=require"))).await.unwrap_err();
     assert!(error.to_string().contains("name"), "{error}");
+}
+
+/// Starts a mock that shows the certificate `server.crt`, but signs with `key`. It reports whether
+/// a client has completed the handshake and begun to log in.
+fn mock_signing_with(
+    key: &str,
+    version: &'static SupportedProtocolVersion,
+) -> (Proxy, Arc<AtomicBool>) {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let chain = vec![CertificateDer::from_pem_file(certificate("server.crt")).unwrap()];
+    let key = PrivateKeyDer::from_pem_file(certificate(key)).unwrap();
+    let key = CertifiedKey::new(chain, provider.key_provider.load_private_key(key).unwrap());
+    let config = rustls::ServerConfig::builder_with_provider(provider);
+    let config = config.with_protocol_versions(&[version]).unwrap().with_no_client_auth();
+    let config = Arc::new(config.with_cert_resolver(Arc::new(SingleCertAndKey::from(key))));
+
+    let has_login = Arc::<AtomicBool>::default();
+    let shared = Arc::clone(&has_login);
+    let mock = Proxy::with_filter(None, move |_| {
+        let mut tls = rustls::ServerConnection::new(Arc::clone(&config)).unwrap();
+        let has_login = Arc::clone(&shared);
+        move |_, mut bytes: &[u8]| {
+            // The request for TLS has eight bytes.
+            if bytes.starts_with(&8_u32.to_be_bytes()) {
+                return Action::Reply(b"S".to_vec());
+            }
+            tls.read_tls(&mut bytes).unwrap();
+            let Ok(state) = tls.process_new_packets() else { return Action::Truncate(0) };
+            if state.plaintext_bytes_to_read() > 0 {
+                has_login.store(true, Ordering::SeqCst);
+                return Action::Truncate(0);
+            }
+
+            let mut reply = Vec::new();
+            tls.write_tls(&mut reply).unwrap();
+            Action::Reply(reply)
+        }
+    });
+    (mock, has_login)
+}
+
+#[tokio::test]
+async fn required_channel_binding_verifies_that_the_server_has_its_key() {
+    for version in rustls::ALL_VERSIONS {
+        for mode in ["", "&sslmode=prefer"] {
+            for (key, is_own) in [("server.key", true), ("self.key", false)] {
+                let (mock, has_login) = mock_signing_with(key, version);
+                let port = mock.port;
+                let options = format!("channel_binding=require&connect_timeout=60{mode}");
+                let url = format!("postgres://locks:s3cret@127.0.0.1:{port}/postgres?{options}");
+                let error = connect(&url).await.unwrap_err();
+                assert_eq!(has_login.load(Ordering::SeqCst), is_own, "{version:?} {mode}: {error}");
+                assert!(is_own || error.to_string().contains("certificate"), "{error}");
+                assert_eq!(mock.accepted(), 1);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn required_channel_binding_needs_a_certificate_whose_key_can_be_read() {
+    for name in ["self", "old"] {
+        let server = Server::tls(Tls::ANY.presenting(name), &[]);
+        server.psql("CREATE ROLE locks LOGIN SUPERUSER PASSWORD 's3cret'");
+        let url = url(&server, "&channel_binding=require").replace("postgres@", "locks:s3cret@");
+        if name == "self" {
+            assert!(reports_encryption(&url).await.0);
+        } else {
+            let error = connect(&url).await.unwrap_err();
+            assert!(error.is_misconfigured() && error.to_string().contains("version 1"), "{error}");
+        }
+    }
+}
+
+#[test]
+fn closed_connections_leave_no_complaint_in_the_log() {
+    let server = Server::tls(Tls::ANY, &[]);
+    for options in [String::new(), format!("&sslmode=require&ca={}", ca().display())] {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let locks = client(&url(&server, &options)).await;
+            let guard = locks.lock("k").ttl(TIMEOUT).acquire().await.unwrap();
+            // A waiter opens the listening connection.
+            let waiter = client(&url(&server, &options)).await;
+            waiter.lock("k").wait_at_most(Duration::from_millis(100)).acquire().await.unwrap_err();
+            guard.release().await.unwrap();
+        });
+    }
+
+    let sessions = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'lock-postgres'";
+    wait_until(|| server.psql(sessions) == "0");
+    assert!(!server.log().contains("could not receive data"), "{}", server.log());
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
 };
 use tokio_postgres::Config;
-use tokio_postgres::config::SslMode;
+use tokio_postgres::config::{ChannelBinding, SslMode};
 
 use crate::config::host_name;
 use crate::config::tls::Tls;
@@ -29,7 +29,8 @@ pub(super) fn client_config(
         true => None,
         false => Some(Trust::new(tls, server, files)?),
     };
-    let verifier = Arc::new(Verifier { trust, provider: Arc::clone(&provider) });
+    let checks_key = trust.is_some() || server.get_channel_binding() == ChannelBinding::Require;
+    let verifier = Arc::new(Verifier { trust, checks_key, provider: Arc::clone(&provider) });
     let builder = setup::builder(provider)?.dangerous().with_custom_certificate_verifier(verifier);
 
     match setup::identify(builder.clone(), files) {
@@ -87,9 +88,11 @@ impl Trust {
 
 #[derive(Debug)]
 struct Verifier {
-    /// `None` accepts any server. Its signature then proves nothing either, and is not checked,
-    /// because rustls cannot read the key from a version 1 certificate.
+    /// `None` accepts any certificate.
     trust: Option<Trust>,
+    /// Whether the server must prove that it has the certificate's key, on which trust and channel
+    /// binding both rely. rustls cannot read the key from a version 1 certificate.
+    checks_key: bool,
     provider: Arc<CryptoProvider>,
 }
 
@@ -131,11 +134,11 @@ impl ServerCertVerifier for Verifier {
         server: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        match self.trust {
-            Some(_) => crypto::verify_tls12_signature(message, server, signed, algorithms),
-            None => Ok(HandshakeSignatureValid::assertion()),
+        if !self.checks_key {
+            return Ok(HandshakeSignatureValid::assertion());
         }
+        let algorithms = &self.provider.signature_verification_algorithms;
+        crypto::verify_tls12_signature(message, server, signed, algorithms)
     }
 
     fn verify_tls13_signature(
@@ -144,11 +147,11 @@ impl ServerCertVerifier for Verifier {
         server: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        match self.trust {
-            Some(_) => crypto::verify_tls13_signature(message, server, signed, algorithms),
-            None => Ok(HandshakeSignatureValid::assertion()),
+        if !self.checks_key {
+            return Ok(HandshakeSignatureValid::assertion());
         }
+        let algorithms = &self.provider.signature_verification_algorithms;
+        crypto::verify_tls13_signature(message, server, signed, algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

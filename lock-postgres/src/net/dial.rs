@@ -12,9 +12,7 @@ use lock_core::connection::{
     CredentialSource, Credentials, Login, Secrets, TlsFiles, TlsMode, timed_out,
 };
 use tokio::time::timeout;
-#[cfg(feature = "tls-no-provider")]
-use tokio_postgres::config::ChannelBinding as Binding;
-use tokio_postgres::config::{Host, SslMode, SslNegotiation};
+use tokio_postgres::config::{ChannelBinding as Binding, Host, SslMode, SslNegotiation};
 use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{AsyncMessage, Client, Config, Error, NoTls, Socket};
 
@@ -25,7 +23,7 @@ use crate::config::{PostgresConfig, Source};
 use crate::error::{
     is_cut_off, is_excluded, is_unreachable, may_be_due_to_tls, translate_connecting,
 };
-use crate::net::handshake::Observed;
+use crate::net::connector::Connector;
 
 /// How long opening a connection may take, unless configured.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -218,7 +216,10 @@ impl Dialer {
                     Some(tls) if mode == TlsMode::Prefer => {
                         self.negotiate(address, tls, &has_begun).await
                     }
-                    Some(tls) => self.dial(address.ssl_mode(SslMode::Require), tls, || true).await,
+                    Some(tls) => {
+                        let tls = Connector { inner: tls.clone(), has_begun: None };
+                        self.dial(address.ssl_mode(SslMode::Require), &tls, || true).await
+                    }
                 };
                 match opened {
                     Ok(opened) => return Ok(opened),
@@ -256,11 +257,13 @@ impl Dialer {
         let has_begun = || flag.load(Ordering::Relaxed);
 
         let has_certificate = self.tls.files.client.is_some();
-        let falls_back =
-            |error: &_| may_be_due_to_tls(error) || has_certificate && is_cut_off(error);
+        let needs_tls = server.get_channel_binding() == Binding::Require;
+        let falls_back = |error: &_| {
+            !needs_tls && (may_be_due_to_tls(error) || has_certificate && is_cut_off(error))
+        };
 
         server.ssl_negotiation(SslNegotiation::Postgres);
-        let observed = Observed { inner: tls.clone(), has_begun: flag };
+        let observed = Connector { inner: tls.clone(), has_begun: Some(flag) };
         let error = match self.dial(&server, &observed, has_begun).await {
             Err(error) if has_begun() && falls_back(&error) => error,
             opened => return opened,

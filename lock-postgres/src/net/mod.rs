@@ -10,8 +10,8 @@
 //! then, a writer that it queued blocks new readers.
 
 pub(crate) mod connect;
+mod connector;
 pub(crate) mod dial;
-mod handshake;
 pub(crate) mod lender;
 pub(crate) mod listener;
 pub(crate) mod native;
