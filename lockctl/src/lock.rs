@@ -91,9 +91,7 @@ pub(crate) async fn acquire(store: &Store, args: &AcquireArgs, json: bool) -> Re
     // This process is about to exit, so the note names the script that called it.
     let acquire = acquire.metadata(note(&args.lock, getppid().unwrap_or_else(getpid)));
 
-    let signals = Signals::new().map_err(|error| {
-        Failure::new(end::OS, format!("failed to install signal handlers: {error}"))
-    })?;
+    let signals = Signals::new()?;
 
     let token = Token {
         key: args.key.clone(),

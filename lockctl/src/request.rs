@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::control::recorded_job;
 use crate::end::{self, Failure, Result};
-use crate::signals::{self, Signals};
+use crate::signals::{self, Signals, until_signal};
 use crate::store::Store;
 use crate::{drain, say, status};
 
@@ -87,8 +87,7 @@ async fn ask_and_wait(
     let obstacle = obstacle(locks, key, &before).await;
 
     // From here on, a signal must not end this process and leave the request behind.
-    let mut signals = Signals::new()
-        .map_err(|error| Failure::new(end::OS, format!("failed to handle signals: {error}")))?;
+    let mut signals = Signals::new()?;
 
     // The first signal lets the request complete, so that it can be withdrawn below. Only a second
     // signal abandons it.
@@ -187,22 +186,6 @@ async fn withdraw_pending(locks: &LockClient, store: &Store, key: &str, json: bo
         say::remark(&message);
     }
     Ok(0)
-}
-
-/// Awaits a future, unless a signal asks this process to end.
-async fn until_signal<T>(
-    signals: &mut Signals,
-    future: impl Future<Output = T>,
-) -> std::result::Result<T, Signal> {
-    let mut future = std::pin::pin!(future);
-    loop {
-        tokio::select! {
-            output = &mut future => return Ok(output),
-            signal = signals.next() => if signals::ends(signal) {
-                return Err(signal);
-            },
-        }
-    }
 }
 
 fn stopped(signal: Signal, message: String) -> Failure {

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::args::ListArgs;
 use crate::end::Result;
+use crate::signals::{Signals, exit_code, until_signal};
 use crate::store::Store;
 use crate::{say, table, text};
 
@@ -104,6 +105,12 @@ pub(crate) fn is_marker(key: &LockKey, occupancy: &Occupancy) -> bool {
 
 /// `lockctl watch`
 pub(crate) async fn watch(store: &Store, key: &str, json: bool) -> Result<u8> {
+    // A signal is the usual way to stop, and must not skip closing the connection.
+    let watched = until_signal(&mut Signals::new()?, print_changes(store, key, json)).await;
+    watched.unwrap_or_else(|signal| Ok(exit_code(signal.as_raw())))
+}
+
+async fn print_changes(store: &Store, key: &str, json: bool) -> Result<u8> {
     let mut is_missing = store.is_missing();
     let mut locks = store.connect_existing().await?;
     let mut last = None;

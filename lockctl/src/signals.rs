@@ -16,7 +16,7 @@ use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 use tokio::sync::mpsc;
 
-use crate::end::Failure;
+use crate::end::{self, Failure};
 use crate::terminal;
 
 /// The signals that end a wait for a lock.
@@ -157,7 +157,13 @@ pub(crate) struct Delivery {
 pub(crate) struct Signals(mpsc::UnboundedReceiver<Delivery>);
 
 impl Signals {
-    pub(crate) fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> end::Result<Self> {
+        Self::install().map_err(|error| {
+            Failure::new(end::OS, format!("failed to install signal handlers: {error}"))
+        })
+    }
+
+    fn install() -> io::Result<Self> {
         // A signal that `nohup` or a shell has set to be ignored stays ignored in the command.
         let ignored = Ignored::by("self");
         let is_handled = |signal: &Signal| !ignored.is_some_and(|set| set.contains(*signal));
@@ -200,6 +206,22 @@ impl Signals {
         match self.0.recv().await {
             Some(delivery) => delivery,
             None => std::future::pending().await,
+        }
+    }
+}
+
+/// Awaits a future, unless a signal asks this process to end.
+pub(crate) async fn until_signal<T>(
+    signals: &mut Signals,
+    future: impl Future<Output = T>,
+) -> Result<T, Signal> {
+    let mut future = std::pin::pin!(future);
+    loop {
+        tokio::select! {
+            output = &mut future => return Ok(output),
+            signal = signals.next() => if ends(signal) {
+                return Err(signal);
+            },
         }
     }
 }

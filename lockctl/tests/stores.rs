@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::io::Write as _;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
@@ -290,11 +291,24 @@ fn postgres_with_tls(tls: Tls, host: &str) {
     let server = postgres::Server::tls(tls, &[]);
     server.add_rule("hostnossl all all all reject");
     server.psql("CREATE ROLE locks LOGIN SUPERUSER PASSWORD 's3cret'");
-    excludes_over_tls(&format!(
+    let url = format!(
         "postgres://locks:s3cret@{host}:{}/postgres?migrate=on&{PATIENT}\
          &sslmode=require&channel_binding=require",
         server.port
-    ));
+    );
+    excludes_over_tls(&url);
+
+    let home = directory();
+    let log = home.path().join("log");
+    let mut watch = lockctl(home.path(), &format!("{url}&ca={}", ca().display()), &["watch", "k"]);
+    let mut watch = Process::server(&mut watch, &log, Signal::KILL);
+    watch.wait_until_ready(|| std::fs::read_to_string(&log).unwrap().contains("nobody"));
+    watch.signal(Signal::TERM);
+    assert_eq!(watch.wait().signal(), Some(Signal::TERM.as_raw()));
+
+    let sessions = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'locks'";
+    wait_until(|| server.psql(sessions) == "0");
+    assert!(!server.log().contains("could not receive data"), "{}", server.log());
 }
 
 fn mysql_with_tls(tls: Tls, host: &str) {

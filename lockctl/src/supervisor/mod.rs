@@ -18,7 +18,7 @@ use tokio::sync::{Mutex, mpsc};
 
 pub(crate) use self::execution::lost;
 use self::execution::{Execution, Exit, Forwarded};
-use crate::end::{self, Failure, Result};
+use crate::end::{Failure, Result};
 use crate::outage::Patience;
 use crate::run_args::{CommandArgs, Limits};
 use crate::signals::{self, Delivery, Signals, stop_waiting};
@@ -65,9 +65,7 @@ impl<'a> Supervisor<'a> {
         command: &'a CommandArgs,
         limits: Limits,
     ) -> Result<Self> {
-        let signals = Signals::new().map_err(|error| {
-            Failure::new(end::OS, format!("failed to install signal handlers: {error}"))
-        })?;
+        let signals = Signals::new()?;
         let (forward, forwarded) = mpsc::unbounded_channel();
 
         Ok(Self {
