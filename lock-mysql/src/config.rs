@@ -45,8 +45,9 @@ impl MysqlConfig {
     /// The provider overrides `prefer_socket`, which could silently connect it to a different local
     /// server, and `stmt_cache_size`. To use a Unix socket, set `socket` explicitly.
     ///
-    /// Any `SslOpts` are used unchanged, as are a [pool](Self::pool)'s. Unlike with a URL, the
-    /// system's root certificates are not added, and the files are not reread.
+    /// Connections are encrypted only if the options have `SslOpts`. These are used unchanged, as
+    /// are a [pool](Self::pool)'s. Unlike with a URL, the system's root certificates are not added,
+    /// and the files are not reread.
     pub fn new(server: impl Into<Opts>) -> Self {
         Self::with_source(Source::Server(server.into()))
     }
@@ -103,7 +104,7 @@ impl MysqlConfig {
         self
     }
 
-    /// Sets the timeout for opening a connection. The default is five seconds.
+    /// Sets the timeout for each attempt to open a connection. The default is five seconds.
     #[must_use]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
@@ -138,6 +139,11 @@ impl MysqlConfig {
             Source::Server(server) => Some(server),
             Source::Pool(_) => None,
         }
+    }
+
+    /// Returns whether connections use TLS or plain text, depending on the server.
+    pub(crate) fn negotiates_tls(&self) -> bool {
+        self.tls.as_ref().is_some_and(Tls::is_optional)
     }
 
     /// Fails if a clear-text password could reach `server` without TLS.

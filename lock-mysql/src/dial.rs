@@ -1,6 +1,5 @@
 //! Opens dedicated connections with the current credentials and certificates.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lock_core::Result;
@@ -9,7 +8,7 @@ use mysql_async::{Opts, OptsBuilder};
 use tokio::time::timeout;
 
 use crate::config::MysqlConfig;
-use crate::error::{is_tls_unusable, suggests_another_server};
+use crate::negotiation::{Negotiation, Transport};
 use crate::session::Session;
 use crate::tls::{self, Tls};
 
@@ -21,23 +20,22 @@ pub(crate) struct Dialer {
     server: Opts,
     pub(crate) login: Login,
     tls: Option<Tls>,
+    /// `None` if the settings leave no choice between TLS and plain text.
+    negotiation: Option<Negotiation>,
     timeout: Duration,
-    /// Whether TLS has turned out not to work with the server. It is then not tried again, because
-    /// the server logs each aborted connection, and blocks a host that makes too many.
-    lacks_tls: AtomicBool,
 }
 
 impl Dialer {
     /// Creates a dialer for `server`, overriding the driver options that are unsafe for locks.
     pub(crate) fn new(server: &Opts, config: &MysqlConfig) -> Result<Self> {
         config.check_cleartext(server)?;
-        let mut tls = config.tls.clone();
-        if tls.is_some() || server.ssl_opts().is_some() {
-            match tls::ensure_crypto_provider() {
-                Err(_) if tls.as_ref().is_some_and(|tls| tls.asked.is_none()) => tls = None,
-                outcome => outcome?,
-            }
+        let tls = config.tls.clone();
+        let asks_for_tls = tls.as_ref().is_some_and(|tls| tls.asked.is_some());
+        if asks_for_tls || server.ssl_opts().is_some() {
+            tls::ensure_crypto_provider()?;
         }
+        let first = if asks_for_tls { Transport::Tls } else { Transport::Plain };
+        let negotiation = config.negotiates_tls().then(|| Negotiation::new(first));
 
         let mut credentials = Credentials::default();
         credentials.user = server.user().map(str::to_owned);
@@ -59,8 +57,8 @@ impl Dialer {
             server: hardened.into(),
             login,
             tls,
+            negotiation,
             timeout: config.connect_timeout,
-            lacks_tls: AtomicBool::new(false),
         })
     }
 
@@ -71,8 +69,11 @@ impl Dialer {
 
     /// Returns whether new connections are encrypted.
     pub(crate) fn is_encrypted(&self) -> bool {
-        let wants_tls = self.tls.is_some() || self.server.ssl_opts().is_some();
-        wants_tls && self.server.socket().is_none() && !self.lacks_tls.load(Ordering::Relaxed)
+        match &self.negotiation {
+            Some(negotiation) => negotiation.transport() == Transport::Tls,
+            None if self.server.socket().is_some() => false,
+            None => self.tls.is_some() || self.server.ssl_opts().is_some(),
+        }
     }
 
     /// Records that the application's pool has logged in, so that a later rejection counts as a
@@ -82,38 +83,32 @@ impl Dialer {
     }
 
     pub(crate) async fn open(&self) -> Result<Session> {
-        let attempt = |secrets| async move {
-            let opened = timeout(self.timeout, Box::pin(self.open_with(&secrets))).await;
-            let mut session = opened.map_err(|_| timed_out())??;
+        let connect = |secrets| async move {
+            let attempt = |transport| Box::pin(self.attempt(&secrets, transport));
+            let mut session = match &self.negotiation {
+                Some(negotiation) => Box::pin(negotiation.open(attempt)).await?,
+                None => attempt(Transport::Tls).await?,
+            };
             session.secrets = Some(secrets);
             Ok(session)
         };
-        self.login.open(attempt).await
+        self.login.open(connect).await
     }
 
-    async fn open_with(&self, secrets: &Secrets) -> Result<Session> {
-        let open = |server: &Opts| {
-            let server = OptsBuilder::from_opts(server.clone());
-            Session::open(server.user(secrets.user()).pass(secrets.password()).into())
-        };
-        let Some(tls) = &self.tls else { return open(&self.server).await };
-
-        if !self.lacks_tls.load(Ordering::Relaxed) {
+    /// Opens one connection. Without the TLS settings of a URL, `transport` has no effect.
+    async fn attempt(&self, secrets: &Secrets, transport: Transport) -> Result<Session> {
+        let server = match (&self.tls, transport) {
             // Clones of these options share the driver's TLS connector.
-            let secure =
-                secrets.certificates().connector(|files| tls.apply(&self.server, files))?;
-            match open(&secure).await {
-                Err(error) if tls.is_optional() && is_tls_unusable(&error) => {
-                    tracing::debug!(%error, "trying again without TLS");
-                }
-                outcome => return outcome,
+            (Some(tls), Transport::Tls) => {
+                secrets.certificates().connector(|files| tls.apply(&self.server, files))?
             }
-        }
+            _ => self.server.clone(),
+        };
+        let server = OptsBuilder::from_opts(server).user(secrets.user()).pass(secrets.password());
 
-        let outcome = open(&self.server).await;
-        let is_settled = !outcome.as_ref().is_err_and(suggests_another_server);
-        self.lacks_tls.store(is_settled, Ordering::Relaxed);
-        outcome
+        let asks_about_tls = transport == Transport::Plain;
+        let opening = Session::open(server.into(), asks_about_tls);
+        timeout(self.timeout, opening).await.map_err(|_| timed_out())?
     }
 }
 

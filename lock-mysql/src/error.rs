@@ -1,6 +1,7 @@
 //! Translates server and driver errors into lock errors.
 
 use std::any::Any;
+use std::io;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof};
 
 use lock_core::__private::Topic;
@@ -16,8 +17,12 @@ const HUNG_UP: &str = "the connection was closed during the handshake; check tha
     MySQL's, that any proxy in between can reach the server, and whether TLS is required \
     (`sslmode=require`)";
 
+const LONG_PASSWORD: &str = "the driver cannot perform this login; a password longer than 214 \
+    bytes requires TLS (`sslmode=require`) or a `socket`";
+
 const NO_SUCH_TABLE: u16 = 1146;
 const READ_ONLY: u16 = 1290;
+const TLS_REQUIRED: u16 = 3159;
 
 fn code(error: &mysql_async::Error) -> Option<u16> {
     match error {
@@ -60,24 +65,47 @@ fn cause(error: &Error) -> Option<&mysql_async::Error> {
     std::error::Error::source(error)?.downcast_ref()
 }
 
-/// Returns `true` if the server offers no TLS, or the handshake failed. No password has been sent.
+/// Returns `true` if the server offers no TLS, or one side has rejected the handshake. No password
+/// has been sent.
 pub(crate) fn is_tls_unusable(error: &Error) -> bool {
     match cause(error) {
         Some(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer)) => true,
         #[cfg(feature = "tls-no-provider")]
         Some(mysql_async::Error::Io(mysql_async::IoError::Tls(_))) => true,
-        // rustls reports invalid data, unless an old server hangs up without an alert.
-        Some(mysql_async::Error::Io(mysql_async::IoError::Io(cause))) => {
-            cause.kind() == InvalidData || cause.to_string() == "tls handshake eof"
-        }
-        _ => false,
+        // rustls reports all its errors as invalid data.
+        other => other.and_then(io_kind) == Some(InvalidData),
     }
 }
 
-/// Returns `true` if the server may have been restarted or replaced, given the error of a connection
-/// in plain text: it did not respond, or it requires TLS.
-pub(crate) fn suggests_another_server(error: &Error) -> bool {
-    matches!(cause(error).and_then(code), None | Some(3159))
+fn io_kind(error: &mysql_async::Error) -> Option<io::ErrorKind> {
+    match error {
+        mysql_async::Error::Io(mysql_async::IoError::Io(cause)) => Some(cause.kind()),
+        _ => None,
+    }
+}
+
+/// Returns `true` if a connection was refused, closed or broken, as opposed to merely slow.
+pub(crate) fn is_network_failure(error: &Error) -> bool {
+    cause(error).and_then(io_kind).is_some()
+}
+
+/// Returns `true` if the peer has closed the connection without an explanation.
+pub(crate) fn is_hang_up(error: &Error) -> bool {
+    cause(error).is_some_and(has_hung_up)
+}
+
+fn has_hung_up(error: &mysql_async::Error) -> bool {
+    matches!(io_kind(error), Some(BrokenPipe | ConnectionReset | UnexpectedEof))
+}
+
+/// Returns `true` if a login has failed only because it was not encrypted.
+pub(crate) fn needs_tls(error: &Error) -> bool {
+    cause(error).and_then(code) == Some(TLS_REQUIRED) || error.to_string().contains(LONG_PASSWORD)
+}
+
+/// Returns `true` if the password is wrong, or the login lacks the TLS that its account requires.
+pub(crate) fn is_access_denied(error: &Error) -> bool {
+    matches!(cause(error).and_then(code), Some(1045 | 1698))
 }
 
 /// Returns `true` if the server or the driver rejected a packet because of `max_allowed_packet`.
@@ -151,11 +179,7 @@ pub(crate) fn translate_connecting(error: mysql_async::Error) -> Error {
             mysql_async::Error::Driver(
                 DriverError::UnexpectedPacket { .. } | DriverError::PacketOutOfOrder,
             ) => wrong_protocol("MySQL"),
-            mysql_async::Error::Io(mysql_async::IoError::Io(cause))
-                if matches!(cause.kind(), BrokenPipe | ConnectionReset | UnexpectedEof) =>
-            {
-                Error::new(ErrorKind::Unavailable, HUNG_UP)
-            }
+            _ if has_hung_up(&error) => Error::new(ErrorKind::Unavailable, HUNG_UP),
             mysql_async::Error::Io(_) | mysql_async::Error::Driver(_) => {
                 let unreachable =
                     || Error::new(ErrorKind::Unavailable, "cannot connect to the server");
@@ -180,9 +204,7 @@ pub(crate) fn login_panicked(panic: &(dyn Any + Send)) -> Error {
     if text.is_some_and(|text| text.contains("CryptoProvider")) {
         return no_crypto_provider();
     }
-    let message = "the driver cannot perform this login; a password longer than 214 bytes \
-                   requires TLS (`sslmode=require`) or a `socket`";
-    Error::misconfigured(message).with_effect(Effect::NotApplied)
+    Error::misconfigured(LONG_PASSWORD).with_effect(Effect::NotApplied)
 }
 
 /// Classifies a failed login. MariaDB and MySQL give some of these codes other meanings elsewhere.
@@ -267,10 +289,10 @@ fn classify(error: &ServerError) -> Option<(ErrorKind, &'static str)> {
     Some(match error.code {
         1045 | 1698 => (
             Denied,
-            "the server rejected the login; check the user name and password, and whether the \
-             server requires TLS (`sslmode=require`)",
+            "the server rejected the login; check the user name and password, or add \
+             `sslmode=prefer` to the URL if the account or the server requires TLS",
         ),
-        3159 => (Misconfigured, "the server requires TLS; add `sslmode=require`"),
+        TLS_REQUIRED => (Misconfigured, "the server requires TLS; add `sslmode=require`"),
         1044 => (
             Denied,
             "the database does not exist, or the user has no access to it; check its name, and run \

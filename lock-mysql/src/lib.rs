@@ -9,6 +9,7 @@ mod examine;
 mod factory;
 mod fence;
 mod identity;
+mod negotiation;
 mod nowait;
 mod provider;
 mod register;

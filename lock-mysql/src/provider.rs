@@ -13,6 +13,7 @@ use crate::config::MysqlConfig;
 use crate::connections::{Connections, Row};
 use crate::error::{is_lock_timeout, is_table_inaccessible, translate};
 use crate::identity::{info, store_id};
+use crate::negotiation::MAX_ATTEMPTS;
 use crate::register::Table;
 use crate::schema::{SCHEMA, TABLES};
 use crate::statement::{Statement, select_if_writable};
@@ -62,8 +63,9 @@ impl MysqlProvider {
 
         let source_timeout =
             config.credentials.as_ref().map_or(Duration::ZERO, CredentialSource::timeout);
-        let limit =
-            config.connect_timeout.saturating_add(source_timeout).saturating_add(PREPARE_TIMEOUT);
+        let attempts = if config.negotiates_tls() { MAX_ATTEMPTS } else { 1 };
+        let opening = config.connect_timeout.saturating_mul(attempts);
+        let limit = opening.saturating_add(source_timeout).saturating_add(PREPARE_TIMEOUT);
         let prepared = timeout(limit, preparing);
         prepared.await.map_err(|_| {
             let message = "timed out checking the server; it is overloaded, another session has \

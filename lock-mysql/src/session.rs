@@ -30,6 +30,11 @@ pub(crate) const TIMEOUT_SECONDS: u32 = 1;
 /// Spelled out because `completion_type` can change what a plain `COMMIT` does.
 const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
 
+/// Returns a row whose second column is empty, `NO` or `DISABLED` if the server has no TLS. Each
+/// server runs one of the comments, since MySQL 8.4 has no `have_ssl`.
+const ASK_ABOUT_TLS: &str = "/*M! SELECT 'have_ssl', @@have_ssl */ \
+    /*!80000 SHOW GLOBAL STATUS LIKE 'Ssl_server_not_after' */";
+
 /// An open connection.
 pub(crate) struct Session {
     connection: Conn,
@@ -49,19 +54,34 @@ pub(crate) struct Session {
     pub(crate) may_prepare: bool,
     /// What a dedicated connection logged in with.
     pub(crate) secrets: Option<Secrets>,
+    /// Whether the server has TLS, if it was asked and has said so.
+    pub(crate) offers_tls: Option<bool>,
 }
 
 impl Session {
-    /// Opens a dedicated connection.
-    pub(crate) async fn open(server: Opts) -> Result<Self> {
+    /// Opens a dedicated connection, and sets it up with one request.
+    pub(crate) async fn open(server: Opts, asks_about_tls: bool) -> Result<Self> {
+        let timeouts = LOCK_TIMEOUTS.map(|name| format!("{name} = {TIMEOUT_SECONDS}")).join(", ");
+        let mut sql = format!("SET SESSION autocommit = 1, {timeouts}; SELECT @@binlog_format");
+        if asks_about_tls {
+            sql = format!("{sql}; {ASK_ABOUT_TLS}");
+        }
+
         log_in(async {
             let mut connection = Conn::new(server).await?;
-            let timeouts = LOCK_TIMEOUTS.map(|name| format!("{name} = {TIMEOUT_SECONDS}"));
-            let settings = format!("SET SESSION autocommit = 1, {}", timeouts.join(", "));
-            connection.query_drop(settings).await?;
-
-            let format: Option<Value> = connection.query_first("SELECT @@binlog_format").await?;
+            let mut results = connection.query_iter(sql).await?;
+            results.collect::<Row>().await?;
+            let format: Option<Value> = results.collect().await?.pop();
             let may_log_statements = format != Some("ROW".into()) && format != Some("MIXED".into());
+
+            // A proxy, or a server that only imitates MySQL, may reject the question.
+            let answer: Option<Row> = match results.collect().await {
+                Err(mysql_async::Error::Server(_)) => None,
+                rows => rows?.pop(),
+            };
+            let answer = answer.and_then(|row| row.get_opt::<String, _>(1)?.ok());
+            results.drop_result().await?;
+
             Ok(Self {
                 connection,
                 is_borrowed: false,
@@ -70,6 +90,7 @@ impl Session {
                 prepared: Vec::new(),
                 may_prepare: true,
                 secrets: None,
+                offers_tls: answer.map(|answer| !matches!(&*answer, "" | "NO" | "DISABLED")),
             })
         })
         .await
@@ -86,6 +107,7 @@ impl Session {
             prepared: Vec::new(),
             may_prepare: true,
             secrets: None,
+            offers_tls: None,
         })
     }
 

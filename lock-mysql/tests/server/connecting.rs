@@ -17,13 +17,17 @@ use crate::rotation::{close_connections, create_user, set_password};
 use crate::support::{Connect as _, claim, client, connect_error, grant, provider};
 
 /// Returns a shared server that accepts both TLS and plain text.
-fn server_with_optional_tls() -> Arc<Server> {
+pub(crate) fn server_with_optional_tls() -> Arc<Server> {
     static SERVER: Shared<Server> = Shared::new();
     SERVER.get(|| {
         let certificate_flag = format!("--ssl-cert={}", certificate("server.crt").display());
         let key_flag = format!("--ssl-key={}", certificate("server.key").display());
         Server::with(&[&certificate_flag, &key_flag])
     })
+}
+
+pub(crate) fn server_without_tls() -> Server {
+    Server::with(&[if Server::common().is_mariadb() { "--skip-ssl" } else { "--tls-version=" }])
 }
 
 async fn rotation() -> Rotation {
@@ -137,7 +141,7 @@ async fn tls_verifies_the_server() {
         ("127.0.0.1", format!("&sslmode=require&ca={ca}"), "for another host name"),
         ("localhost", "&sslmode=require".to_owned(), "set `ca`"),
         ("localhost", "&sslmode=require&ca=/no/such.pem".to_owned(), "cannot be read"),
-        ("localhost", "&sslmode=disable".to_owned(), "`sslmode=require`"),
+        ("localhost", "&sslmode=disable".to_owned(), "requires TLS"),
     ] {
         let error = connect(host, &options).await.unwrap_err();
         assert!(error.contains(expected), "{options}: {error}");
@@ -162,8 +166,7 @@ async fn prefer_uses_plain_text_only_if_the_server_offers_no_tls() {
     let url = format!("mysql://encrypted@127.0.0.1:{}/app?sslmode=prefer", offering.port);
     registry.connect(&url).await.unwrap();
 
-    let plain =
-        Server::with(&[if offering.is_mariadb() { "--skip-ssl" } else { "--tls-version=" }]);
+    let plain = server_without_tls();
     connect(&plain, "sslmode=prefer").await.unwrap();
     let error = connect(&plain, "sslmode=require").await.unwrap_err();
     assert!(error.to_string().contains("does not support TLS"), "{error}");

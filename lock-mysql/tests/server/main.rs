@@ -16,6 +16,7 @@ mod fence;
 mod full_server;
 mod limits;
 mod logins;
+mod negotiation;
 mod nowait;
 mod queue;
 mod rotation;
