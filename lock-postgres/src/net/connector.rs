@@ -13,9 +13,15 @@ use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream}
 
 #[derive(Clone)]
 pub(super) struct Connector<'a, T> {
-    pub(super) inner: T,
-    /// Set when the server agrees to TLS, which the driver does not report.
-    pub(super) has_begun: Option<&'a AtomicBool>,
+    inner: T,
+    has_begun: Option<&'a AtomicBool>,
+}
+
+impl<'a, T: Clone> Connector<'a, T> {
+    /// `has_begun` is set when the server agrees to TLS, which the driver does not report.
+    pub(super) fn new(inner: &T, has_begun: Option<&'a AtomicBool>) -> Self {
+        Self { inner: inner.clone(), has_begun }
+    }
 }
 
 impl<'a, T: MakeTlsConnect<Socket>> MakeTlsConnect<Socket> for Connector<'a, T> {

@@ -217,7 +217,7 @@ impl Dialer {
                         self.negotiate(address, tls, &has_begun).await
                     }
                     Some(tls) => {
-                        let tls = Connector { inner: tls.clone(), has_begun: None };
+                        let tls = Connector::new(tls, None);
                         self.dial(address.ssl_mode(SslMode::Require), &tls, || true).await
                     }
                 };
@@ -263,7 +263,7 @@ impl Dialer {
         };
 
         server.ssl_negotiation(SslNegotiation::Postgres);
-        let observed = Connector { inner: tls.clone(), has_begun: Some(flag) };
+        let observed = Connector::new(tls, Some(flag));
         let error = match self.dial(&server, &observed, has_begun).await {
             Err(error) if has_begun() && falls_back(&error) => error,
             opened => return opened,
