@@ -36,6 +36,12 @@ impl Peers {
 #[derive(Clone)]
 pub(super) struct Term(pub(super) watch::Receiver<()>);
 
+impl Term {
+    pub(super) fn has_ended(&self) -> bool {
+        self.0.has_changed().unwrap_or(true)
+    }
+}
+
 /// An open connection, with the server's process if the server was checked.
 #[derive(Clone)]
 pub(super) struct Opened {
@@ -49,7 +55,7 @@ pub(super) struct Opened {
 impl Opened {
     /// Returns whether the server may no longer be the master.
     pub(super) fn is_outdated(&self) -> bool {
-        self.term.as_ref().is_some_and(|term| term.0.has_changed().unwrap_or(true))
+        self.term.as_ref().is_some_and(Term::has_ended)
     }
 }
 

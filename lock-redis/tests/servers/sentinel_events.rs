@@ -229,6 +229,32 @@ async fn silent_subscription_is_replaced() {
     assert_pauses(&deployment, &locks).await;
 }
 
+/// Covers E1, R-8.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_connections_move_once_one_has_found_a_newer_master() {
+    let [old, new] = [Server::start(), Server::start()];
+    let unaware = sentinel_of(&old, "");
+    let aware = sentinel_of(&new, "sentinel config-epoch main 1");
+    let balancer = Proxy::to(unaware.port);
+    let locks = client(config_with([balancer.port])).await;
+    let _stale = old.client().await.lock("k").ttl(NEVER).acquire().await.unwrap();
+    until(|| subscribers(&unaware) == 1).await;
+
+    // Waiting opens another connection.
+    balancer.redirect(aware.port);
+    let _waiter = tokio::spawn(locks.lock("k").wait_forever().acquire());
+    soon(async {
+        loop {
+            let guard = locks.lock("other").acquire().await.unwrap();
+            if new.send(&["EXISTS", "other"]) == ":1\r\n" {
+                break;
+            }
+            let _ = guard.release().await; // it fails if the client has just moved
+        }
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_sentinel_has_one_subscription_and_denies_nothing() {
     let deployment = Sentinels::start(NEVER);

@@ -127,11 +127,9 @@ impl Shared {
             self.warn_once(host, &denial());
         }
 
-        let epoch = locked(&self.latest).epoch;
-        let stage = followed.view.report.as_ref().and_then(|report| report.stage(epoch));
-
-        // In one step, so that the next survey includes this sentinel, and no connection that waits
-        // for it is still current.
+        // In one step, so that every survey either takes this view into account or has its term ended.
+        let latest = locked(&self.latest);
+        let stage = followed.view.report.as_ref().and_then(|report| report.stage(latest.epoch));
         self.attempts.send_modify(|attempts| {
             let is_new = !matches!(attempts.insert(host.clone(), Ok(followed)), Some(Ok(_)));
             if is_new && stage.is_some() {

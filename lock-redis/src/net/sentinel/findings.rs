@@ -3,7 +3,7 @@
 use lock_core::__private::warn;
 use lock_core::backend::Finding;
 use lock_core::{Error, ErrorKind};
-use tokio::time::Instant;
+use tokio::time::timeout;
 
 use super::peers::{Attempts, Roster};
 use super::{Address, Deployment, Shared};
@@ -15,7 +15,8 @@ impl Deployment {
     pub(crate) async fn examine(&self) -> Vec<Finding> {
         // A configured sentinel may time out, and then a peer.
         let limit = 3 * self.connector().config.options().timeouts().connect;
-        self.shared.settle(Instant::now() + limit).await;
+        let has_all = |attempts: &Attempts| self.shared.has_tried_all(attempts);
+        let _ = timeout(limit, self.shared.attempts.subscribe().wait_for(has_all)).await;
 
         let attempts = self.shared.attempts.borrow();
         let mut hosts = Vec::from_iter(Roster::new(&attempts).wanted(&self.shared.sentinels.hosts));

@@ -9,14 +9,18 @@ use std::time::Duration;
 
 use lock_core::__private::{background, spawn_may_block};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::events::Subscription;
 use super::peers::{Attempts, Roster};
 use super::{Address, Deployment, Shared};
 use crate::config::timeouts::Timeouts;
 use crate::connect_error::explain_announced;
+
+/// How much longer a new client waits for a subscription than its first one has taken.
+const PATIENCE: Duration = Duration::from_millis(450);
 
 /// How long to wait for the other configured sentinels, before dialing peers that they may reach.
 const HEAD_START: Duration = Duration::from_millis(150);
@@ -27,29 +31,47 @@ const MAX_RETRY: Duration = Duration::from_secs(1);
 
 /// Follows the sentinels until it is dropped.
 pub(super) struct Follower {
-    pub(super) started: Instant,
-    _task: JoinSet<()>,
+    /// Closes once the first subscriptions are open, or overdue.
+    starting: watch::Receiver<()>,
+    _tasks: JoinSet<()>,
 }
 
 impl Follower {
     pub(super) fn start(deployment: &Arc<Deployment>) -> Self {
         let runtime = background().unwrap_or_else(Handle::current);
-        let supervising = supervise(Arc::clone(&deployment.shared), Arc::downgrade(deployment));
-        let mut task = JoinSet::new();
-        task.spawn_on(supervising, &runtime);
-        Self { started: Instant::now(), _task: task }
+        let shared = &deployment.shared;
+        let (sender, starting) = watch::channel(());
+
+        let mut tasks = JoinSet::new();
+        tasks.spawn_on(supervise(Arc::clone(shared), Arc::downgrade(deployment)), &runtime);
+        tasks.spawn_on(await_subscriptions(Arc::clone(shared), sender), &runtime);
+        Self { starting, _tasks: tasks }
+    }
+
+    /// Waits for the first subscriptions, and returns at once from then on.
+    pub(super) async fn ready(&self) {
+        let _ = self.starting.clone().changed().await;
     }
 }
 
 impl Shared {
-    /// Waits until every sentinel is followed or has failed, or until `deadline`.
-    pub(super) async fn settle(&self, deadline: Instant) {
-        let is_settled = |attempts: &Attempts| {
-            let wanted = Roster::new(attempts).wanted(&self.sentinels.hosts);
-            wanted.iter().all(|host| attempts.contains_key(host))
-        };
-        let _ = timeout_at(deadline, self.attempts.subscribe().wait_for(is_settled)).await;
+    /// Returns whether every sentinel is followed or has failed.
+    pub(super) fn has_tried_all(&self, attempts: &Attempts) -> bool {
+        let wanted = Roster::new(attempts).wanted(&self.sentinels.hosts);
+        wanted.iter().all(|host| attempts.contains_key(host))
     }
+}
+
+/// Waits for the first subscription, and then for those to its peers, which need as long again.
+async fn await_subscriptions(shared: Arc<Shared>, _until_done: watch::Sender<()>) {
+    let began = Instant::now();
+    let mut attempts = shared.attempts.subscribe();
+    let has_one =
+        |tried: &Attempts| tried.values().any(Result::is_ok) || shared.has_tried_all(tried);
+    let _ = attempts.wait_for(has_one).await;
+
+    let has_all = |tried: &Attempts| shared.has_tried_all(tried);
+    let _ = timeout(began.elapsed() + PATIENCE, attempts.wait_for(has_all)).await;
 }
 
 /// Keeps one task for each sentinel that must be followed.

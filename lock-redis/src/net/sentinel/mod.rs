@@ -28,17 +28,14 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use self::follow::Follower;
-use self::pause::Pause;
-use self::peers::Attempts;
+use self::pause::{Pause, Stage};
+use self::peers::{Attempts, Roster};
 use self::report::Report;
 use self::survey::Verdict;
 use super::slot::Term;
 use crate::config::driver::{Connector, user};
 use crate::config::topology::Sentinels;
 use crate::connect_error::at_master;
-
-/// The longest that a new client waits for its subscriptions, once it has reached the master.
-const SETTLE_TIME: Duration = Duration::from_millis(450);
 
 /// How often the sentinels are asked about a failover in progress, unless an event comes first.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -72,8 +69,9 @@ struct Shared {
 struct Latest {
     /// The secrets that they accepted.
     access: Option<Access>,
-    /// The epoch of the master's configuration.
+    /// The epoch of the master's configuration, and the term in which it was last used.
     epoch: u64,
+    term: Option<Term>,
     /// Set during a failover.
     pause: Option<Pause>,
 }
@@ -126,7 +124,6 @@ impl Deployment {
                 async move {
                     let ((host, port), term) = self.find_master(access).await?;
 
-                    let began = Instant::now();
                     let master = self.connector().config.master_client(&host, port, &secrets)?;
                     let failed = |error| at_master(&format!("{host}:{port}"), &error);
                     let connection = connect(master).await.map_err(failed)?;
@@ -134,7 +131,7 @@ impl Deployment {
                     // A sentinel that the URL omits may have begun a failover. If so, subscribing
                     // to it ends the term.
                     if let Some(follower) = self.follower.get() {
-                        self.shared.settle(follower.started + began.elapsed() + SETTLE_TIME).await;
+                        follower.ready().await;
                     }
                     Ok((connection, secrets, term))
                 }
@@ -149,34 +146,52 @@ impl Deployment {
         let start_following = |&Report { epoch, .. }: &Report| {
             self.follower.get_or_init(|| {
                 *locked(&shared.latest) =
-                    Latest { access: Some(access.clone()), epoch, pause: None };
+                    Latest { access: Some(access.clone()), epoch, ..Latest::default() };
                 Follower::start(self)
             });
         };
 
         loop {
-            let mut term = shared.terms.subscribe();
-            let Verdict { master, epoch, failover } =
-                shared.survey(&access, start_following).await?;
+            let mut term = Term(shared.terms.subscribe());
+            let verdict = shared.survey(&access, start_following).await?;
 
-            let now = Instant::now();
-            let remaining = {
-                let mut latest = locked(&shared.latest);
-                let pause = failover.map(|stage| {
-                    latest.pause.unwrap_or(Pause::new(stage, now)).advance(stage, now)
-                });
-                *latest = Latest { access: Some(access.clone()), epoch, pause };
-                pause.map_or(Duration::ZERO, |pause| pause.remaining(now))
-            };
+            let remaining = shared.conclude(&verdict, &access, &term);
             if remaining.is_zero() {
-                return Ok((master?, Term(term)));
+                return Ok((verdict.master?, term));
             }
-            let _ = timeout(POLL_INTERVAL.min(remaining), term.changed()).await;
+            let _ = timeout(POLL_INTERVAL.min(remaining), term.0.changed()).await;
         }
     }
 }
 
 impl Shared {
+    /// Records a survey that began in `term`, and returns how long new connections must still wait.
+    fn conclude(&self, verdict: &Verdict, access: &Access, term: &Term) -> Duration {
+        let mut latest = locked(&self.latest);
+        latest.access = Some(access.clone());
+
+        // The survey has not asked the sentinels whose subscriptions began during it.
+        let is_behind =
+            verdict.master.is_ok() && Roster::new(&self.attempts.borrow()).epoch() > verdict.epoch;
+        let stage = verdict.failover.max(is_behind.then_some(Stage::Promoting));
+
+        let now = Instant::now();
+        latest.pause =
+            stage.map(|stage| latest.pause.unwrap_or(Pause::new(stage, now)).advance(stage, now));
+        let remaining = latest.pause.map_or(Duration::ZERO, |pause| pause.remaining(now));
+
+        if remaining.is_zero() && verdict.master.is_ok() && !term.has_ended() {
+            // Another connection may have found the old master, before any subscription was open.
+            let is_in_use = latest.term.as_ref().is_some_and(|term| !term.has_ended());
+            if is_in_use && verdict.epoch > latest.epoch {
+                self.terms.send_replace(());
+            }
+            latest.epoch = verdict.epoch;
+            latest.term = Some(term.clone());
+        }
+        remaining
+    }
+
     fn access(&self) -> Option<Access> {
         locked(&self.latest).access.clone()
     }

@@ -35,6 +35,12 @@ impl<'a> Roster<'a> {
         self.0.values().flat_map(|view| view.peers.iter().flatten())
     }
 
+    /// Returns the highest epoch of the master that any of them has reported.
+    pub(super) fn epoch(&self) -> u64 {
+        let epochs = self.0.values().filter_map(|view| Some(view.report.as_ref()?.epoch));
+        epochs.max().unwrap_or_default()
+    }
+
     /// Returns the `configured` addresses, and those of the sentinels that they do not reach.
     pub(super) fn wanted(&self, configured: &[Address]) -> HashSet<Address> {
         let working = || self.peers().filter(|peer| peer.is_up);
