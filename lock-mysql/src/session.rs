@@ -35,6 +35,29 @@ const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
 const ASK_ABOUT_TLS: &str = "/*M! SELECT 'have_ssl', @@have_ssl */ \
     /*!80000 SHOW GLOBAL STATUS LIKE 'Ssl_server_not_after' */";
 
+/// Configures a new connection. Returns the format of the binary log, and any answer about TLS.
+async fn set_up(
+    connection: &mut Conn,
+    asks_about_tls: bool,
+) -> mysql_async::Result<(Option<Value>, Option<String>)> {
+    let timeouts = LOCK_TIMEOUTS.map(|name| format!("{name} = {TIMEOUT_SECONDS}")).join(", ");
+    let mut sql = format!("SET SESSION autocommit = 1, {timeouts}; SELECT @@binlog_format");
+    if asks_about_tls {
+        sql = format!("{sql}; {ASK_ABOUT_TLS}");
+    }
+
+    let mut results = connection.query_iter(sql).await?;
+    results.collect::<Row>().await?;
+    let format = results.collect().await?.pop();
+    // A server that only imitates MySQL may reject the question.
+    let answer: Option<Row> = match results.collect().await {
+        Err(mysql_async::Error::Server(_)) => None,
+        rows => rows?.pop(),
+    };
+    results.drop_result().await?;
+    Ok((format, answer.and_then(|row| row.get_opt(1)?.ok())))
+}
+
 /// An open connection.
 pub(crate) struct Session {
     connection: Conn,
@@ -61,26 +84,17 @@ pub(crate) struct Session {
 impl Session {
     /// Opens a dedicated connection, and sets it up with one request.
     pub(crate) async fn open(server: Opts, asks_about_tls: bool) -> Result<Self> {
-        let timeouts = LOCK_TIMEOUTS.map(|name| format!("{name} = {TIMEOUT_SECONDS}")).join(", ");
-        let mut sql = format!("SET SESSION autocommit = 1, {timeouts}; SELECT @@binlog_format");
-        if asks_about_tls {
-            sql = format!("{sql}; {ASK_ABOUT_TLS}");
-        }
-
         log_in(async {
             let mut connection = Conn::new(server).await?;
-            let mut results = connection.query_iter(sql).await?;
-            results.collect::<Row>().await?;
-            let format: Option<Value> = results.collect().await?.pop();
-            let may_log_statements = format != Some("ROW".into()) && format != Some("MIXED".into());
-
-            // A proxy, or a server that only imitates MySQL, may reject the question.
-            let answer: Option<Row> = match results.collect().await {
-                Err(mysql_async::Error::Server(_)) => None,
-                rows => rows?.pop(),
+            let (format, answer) = match set_up(&mut connection, asks_about_tls).await {
+                // A proxy may reject the whole request because of the question.
+                Err(mysql_async::Error::Server(_)) if asks_about_tls => {
+                    let asks_about_tls = false;
+                    set_up(&mut connection, asks_about_tls).await?
+                }
+                settings => settings?,
             };
-            let answer = answer.and_then(|row| row.get_opt::<String, _>(1)?.ok());
-            results.drop_result().await?;
+            let may_log_statements = format != Some("ROW".into()) && format != Some("MIXED".into());
 
             Ok(Self {
                 connection,
