@@ -130,6 +130,16 @@ impl From<&LockKey> for LockKey {
     }
 }
 
+/// Checks the length of a key prefix, in bytes.
+pub(crate) fn check_prefix_len(len: usize) -> Result<()> {
+    const MAX: usize = 256;
+    if len > MAX {
+        let message = format!("the key prefix has {len} bytes; the limit is {MAX}");
+        return Err(Error::misconfigured(message));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,6 +11,7 @@ mod ttl;
 pub use fenced::{FencedValue, ValueSnapshot, ValueVersion};
 pub use fencing::FencingToken;
 pub use key::LockKey;
+pub(crate) use key::check_prefix_len;
 pub use metadata::Metadata;
 pub use owner::{OwnerFingerprint, OwnerToken};
 pub use ticket::Ticket;

@@ -10,7 +10,9 @@ use crate::backend::{
     ValueWrite, Values,
 };
 use crate::error::{Error, ErrorKind, Result};
-use crate::value::{FencedValue, FencingToken, LockKey, Ttl, ValueSnapshot, ValueVersion};
+use crate::value::{
+    FencedValue, FencingToken, LockKey, Ttl, ValueSnapshot, ValueVersion, check_prefix_len,
+};
 
 /// A provider that adds a prefix to every key, so that several applications can share a store.
 ///
@@ -51,9 +53,6 @@ pub struct Prefixed<P> {
     info: ProviderInfo,
 }
 
-/// The maximum length of a prefix, in bytes.
-const MAX_LEN: usize = 256;
-
 /// Checks that `prefix` is a valid key prefix.
 ///
 /// [`Prefixed::new`] calls this. A store that handles prefixes itself should call it too, so that
@@ -75,11 +74,7 @@ const MAX_LEN: usize = 256;
 /// assert!(check_prefix(&"x".repeat(257)).unwrap_err().is_misconfigured());
 /// ```
 pub fn check_prefix(prefix: &str) -> Result<()> {
-    if prefix.len() > MAX_LEN {
-        let has = prefix.len();
-        let message = format!("the key prefix has {has} bytes; the limit is {MAX_LEN}");
-        return Err(Error::misconfigured(message));
-    }
+    check_prefix_len(prefix.len())?;
     if let Some(c) = prefix.chars().find(|c| c.is_control()) {
         let message =
             format!("the key prefix has the control character {c:?}; use printable characters");

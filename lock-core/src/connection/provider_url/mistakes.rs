@@ -3,11 +3,12 @@
 //! Nothing here changes what a URL means, because old and new clients would then lock different
 //! keys. A certain mistake is rejected, and a probable one only gets a warning.
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use super::{ProviderUrl, decoded};
 use crate::connection::options::is_tls_mode;
 use crate::error::{Error, Result};
+use crate::value::check_prefix_len;
 
 /// The options that determine where a store keeps its locks, in all spellings.
 const LOCATION_OPTIONS: [&str; 14] = [
@@ -105,11 +106,14 @@ pub(super) fn check_path(scheme: &str, path: &str) -> Result<()> {
     Ok(())
 }
 
-/// Rejects a prefix with a [`leftover`], since a client whose URL lacks it uses other locks.
-/// `value` is as it was written.
+/// Rejects a prefix that is too long, or has a [`leftover`], since a client whose URL lacks that
+/// uses other locks. `value` is as it was written.
 pub(super) fn check_prefix(name: &str, value: &str) -> Result<()> {
-    let is_prefix = matches!(name, "prefix" | "keyPrefix");
-    let Some((what, c)) = leftover(value).filter(|_| is_prefix) else { return Ok(()) };
+    if !matches!(name, "prefix" | "keyPrefix") {
+        return Ok(());
+    }
+    check_prefix_len(percent_decode_str(value).count())?;
+    let Some((what, c)) = leftover(value) else { return Ok(()) };
 
     // The value is not repeated, because a password may have slipped into it.
     let shown = match c {
@@ -290,6 +294,13 @@ mod tests {
         let (url, prefix) = ProviderUrl::parse(text)?.without("prefix")?;
         let (url, _) = url.without("connect")?;
         Ok((prefix, url.connection_options(&["schema", "name", "sentinel_password"], &[])?))
+    }
+
+    #[test]
+    fn oversized_prefix_is_rejected_before_it_is_examined() {
+        let error = rejection(&format!("memory://?prefix='{}", "x".repeat(1 << 20)));
+        assert!(error.ends_with("has 1048577 bytes; the limit is 256"), "{error}");
+        assert!(read(&format!("memory://?prefix={}", "%3A".repeat(256))).is_ok());
     }
 
     fn rejection(text: &str) -> String {
