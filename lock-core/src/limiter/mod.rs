@@ -212,12 +212,13 @@ impl<'a> QueuedRequest<'a> {
         let Self { caller, timeout, position, .. } = *self;
         let Caller { clock, since, .. } = caller;
         let slot = |admission| Slot::new(caller, admission, timeout, clock.now());
+        let is_renewal = matches!(position, (Priority::Renewal(_), _));
 
         loop {
             let now = clock.now();
-            let last_response = caller.with_shard(|shard| {
+            let (last_response, reclaims_at) = caller.with_shard(|shard| {
                 shard.admit(now); // slots may have been abandoned
-                shard.last_response(position)
+                (shard.last_response(position), shard.reclaims_at().filter(|_| is_renewal))
             });
             if let Ok(admission) = self.admitted.try_recv() {
                 return Ok(slot(admission));
@@ -236,7 +237,7 @@ impl<'a> QueuedRequest<'a> {
             tokio::select! {
                 biased;
                 Ok(admission) = &mut self.admitted => return Ok(slot(admission)),
-                () = clock.sleep_until(give_up) => {}
+                () = clock.sleep_until(reclaims_at.map_or(give_up, |at| at.min(give_up))) => {}
             }
         }
     }
@@ -497,6 +498,27 @@ mod tests {
         drop(slot);
         drop(admitted); // it had been given the slot
         limiter.slot(Priority::Other, ms(1), &clock).await.unwrap();
+    }
+
+    /// The requests of a blocked runtime have every slot, and more of them are waiting.
+    ///
+    /// Covers G3.
+    #[tokio::test(start_paused = true)]
+    async fn renewal_takes_one_slot_of_requests_that_have_timed_out() {
+        for max in [1, 10] {
+            let limiter = RequestLimiter::new(max);
+            let clock = TokioClock::new();
+            let release = || limiter.enter(0, Demand::new(Priority::Release, None), LIMIT, &clock);
+            let _unpolled: Vec<_> = (0..max).map(|_| release().ok().unwrap()).collect();
+            let mut waiting = release().err().unwrap();
+
+            let began = clock.now();
+            tokio::time::sleep(LIMIT / 2).await;
+            let _slot =
+                limiter.slot(Priority::Renewal(Moment::NEVER), LIMIT, &clock).await.unwrap();
+            assert_eq!(clock.now().since(began), LIMIT + LIMIT / 8);
+            assert!(waiting.admitted.try_recv().is_err(), "only the renewal gets a slot");
+        }
     }
 
     /// A request whose future is neither polled nor dropped must not block the others forever.

@@ -67,6 +67,11 @@ pub(super) struct Request {
 }
 
 impl Request {
+    /// Returns the time by which the request would have timed out, if it were being polled.
+    fn overdue_at(&self) -> Moment {
+        self.admitted.after(self.timeout).after(self.timeout / 8)
+    }
+
     fn lease_class(&self) -> Option<u32> {
         match self.lanes {
             [.., Some(Lane::Leases(class))] => Some(class),
@@ -216,6 +221,31 @@ impl Shard {
             self.end(id);
         }
 
+        // A renewal cannot wait for that, and a request that has timed out needs no slot.
+        let mut is_urgent = self.admit_in_order(now);
+        while self.reclaims_at().is_some_and(|at| at <= now)
+            && self.has_waiting_renewal()
+            && let Some(&(id, _)) = self.in_flight.front()
+        {
+            self.end(id);
+            is_urgent |= self.admit_in_order(now);
+        }
+        is_urgent
+    }
+
+    /// Returns when a waiting renewal may next take the slot of a request that is not being polled.
+    pub(super) fn reclaims_at(&self) -> Option<Moment> {
+        let (_, first) = self.in_flight.front()?;
+        (!first.is_lingering).then(|| first.overdue_at())
+    }
+
+    fn has_waiting_renewal(&self) -> bool {
+        let queues = self.blocked.values().chain([&self.queue]);
+        let mut heads = queues.filter_map(|queue| queue.waiting.keys().next());
+        heads.any(|(priority, _)| matches!(priority, Priority::Renewal(_)))
+    }
+
+    fn admit_in_order(&mut self, now: Moment) -> bool {
         let mut is_urgent = false;
         while let Some((from, position, request)) = self.next() {
             let full = self.full_lane(request);
