@@ -4,7 +4,8 @@
 //! opened on it may be lent to any other runtime afterwards.
 //!
 //! Every client depends on that one thread, so it must not run code that may block. The requests of
-//! a backend and the application's callbacks go through [`spawn_may_block`] instead.
+//! a backend and the application's callbacks go through [`spawn_may_block`] instead, and what it
+//! logs goes through a [relay](log).
 
 use std::cell::Cell;
 use std::future::pending;
@@ -14,7 +15,9 @@ use std::{io, process, thread};
 
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinHandle;
+use tracing::dispatcher::DefaultGuard;
 
+use super::log;
 use crate::mutex::lock;
 
 /// The runtime, and the process that has started it. A forked child does not inherit the thread.
@@ -23,6 +26,9 @@ static RUNTIME: Mutex<Option<(u32, Handle)>> = Mutex::new(None);
 thread_local! {
     /// Whether this is the runtime's thread, or one of its blocking pool.
     static IS_BACKGROUND: Cell<bool> = const { Cell::new(false) };
+
+    /// Relays the log of the runtime's thread while that is awake.
+    static RELAY: Cell<Option<DefaultGuard>> = const { Cell::new(None) };
 }
 
 /// Returns the background runtime, starting it if necessary, or `None` if that fails.
@@ -45,9 +51,16 @@ fn start() -> io::Result<Handle> {
         let mark_thread = || IS_BACKGROUND.set(true);
         mark_thread();
 
+        let stop_relay = || RELAY.set(None);
+        let start_relay = move || {
+            stop_relay(); // guards must be dropped in the reverse order of their creation
+            RELAY.set(log::relay());
+        };
+        start_relay();
+
         let mut builder = Builder::new_current_thread();
-        match builder.thread_name("lock-request").on_thread_start(mark_thread).enable_all().build()
-        {
+        builder.thread_name("lock-request").on_thread_start(mark_thread).enable_all();
+        match builder.on_thread_park(stop_relay).on_thread_unpark(start_relay).build() {
             Ok(runtime) => {
                 let _ = sender.send(Ok(runtime.handle().clone()));
                 runtime.block_on(pending::<()>());
@@ -71,7 +84,7 @@ pub fn spawn_may_block<T: Send + 'static>(
 ) -> JoinHandle<T> {
     let task: Pin<Box<dyn Future<Output = T> + Send>> = Box::pin(task);
     if is_in_background() {
-        tokio::task::spawn_blocking(move || Handle::current().block_on(task))
+        tokio::task::spawn_blocking(move || Handle::current().block_on(log::relayed(task)))
     } else {
         tokio::spawn(task)
     }

@@ -3,6 +3,7 @@
 
 mod background;
 mod deadline;
+pub(crate) mod log;
 mod reports;
 mod task;
 

@@ -92,12 +92,16 @@ impl Acquisition {
         }
     }
 
-    /// Turns a grant into a hold, unless it arrived too late.
+    /// Turns a grant into a hold, unless that would already count as lost.
     pub(super) fn accept(&mut self, mut received: Received, now: Moment) -> Result<Arc<Hold>> {
-        let ttl = self.bound.claim.ttl();
-        if now >= received.sent.after(self.bound.engine.margins.validity(ttl)) {
+        let age = now.since(received.sent);
+        let has_expired = age >= self.bound.engine.margins.usable(self.bound.claim.ttl());
+        if has_expired || self.holding.max_hold.is_some_and(|limit| age >= limit) {
             self.undo_state.stray = true;
-            let message = "the grant arrived after its lease had expired";
+            let message = match has_expired {
+                true => "the grant arrived after its lease had expired, or was about to",
+                false => "the grant arrived after the maximum hold time; allow a longer one",
+            };
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
 
@@ -116,6 +120,7 @@ impl Acquisition {
             waiter.update_queue_state(|state| {
                 state.ours = ours;
                 state.held = true;
+                state.was_held = true;
                 state.failing_since = None;
                 state.end_request(now);
             });
@@ -145,21 +150,8 @@ impl Acquisition {
     /// Records a backend failure, returning it if the backend has been failing for too long.
     pub(super) fn record_failure(&mut self, failure: Error) -> Result<()> {
         let now = self.now();
-        let Engine { unavailable_after, request_timeout, .. } = *self.bound.engine;
         let failing_since = self.observed.record_failure(failure.clone(), &self.timing, now);
-
-        // A password rotation is not an outage, and has a grace period of its own. The error alone
-        // cannot tell the two apart, because a request may simply have timed out in the queue
-        // behind others that were waiting for the new password.
-        if now.since(failing_since) >= unavailable_after
-            && !self.bound.engine.was_login_pending_within(unavailable_after)
-        {
-            // An attempt that this waiter's deadline cut short says nothing about the others'.
-            if let Some(waiter) = &self.waiter
-                && self.timing.cut_short_after().is_none()
-            {
-                waiter.fail_queue(&failure, request_timeout);
-            }
+        if self.ends_waits(&failure, failing_since, now) {
             return Err(failure);
         }
 
@@ -172,6 +164,45 @@ impl Acquisition {
             self.rotate_owner()?;
         }
         Ok(())
+    }
+
+    /// Fails the local waiters whose patience with an outage has run out, and returns whether this
+    /// acquisition's has.
+    fn ends_waits(&self, failure: &Error, failing_since: Moment, now: Moment) -> bool {
+        let engine = &*self.bound.engine;
+        let Engine { unavailable_after, request_timeout, .. } = *engine;
+
+        // A password rotation is not an outage, and has a grace period of its own. The error alone
+        // cannot tell the two apart, because a request may simply have timed out in the queue
+        // behind others that were waiting for the new password.
+        if now.since(failing_since) < unavailable_after
+            || engine.was_login_pending_within(unavailable_after)
+        {
+            return false;
+        }
+
+        let has_run_out = |ttl, began: Moment, has_found_held| {
+            let patience =
+                if has_found_held { engine.patience_behind_holder(ttl) } else { unavailable_after };
+            now.since(failing_since.max(began)) >= patience
+        };
+        // Those who were in the queue before the outage share what its head had found.
+        let was_held = self.waiter.as_ref().is_some_and(|waiter| waiter.queue_state().was_held);
+        let has_found_held = |began| was_held && began <= failing_since;
+        let ttl = self.bound.claim.ttl();
+
+        // An attempt that this waiter's deadline or TTL cut short says nothing about longer ones.
+        if let Some(waiter) =
+            self.waiter.as_ref().filter(|_| self.timing.cut_short_after().is_none())
+        {
+            waiter.fail_others(failure, |other, joined| {
+                (ttl.as_duration() >= request_timeout || other <= ttl)
+                    && has_run_out(other, joined, has_found_held(joined))
+            });
+        }
+
+        let began = self.timing.started();
+        has_run_out(ttl, began, has_found_held(began))
     }
 
     /// Returns whether this acquisition now leaves the attempts to the head of the local queue.

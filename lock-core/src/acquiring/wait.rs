@@ -72,6 +72,7 @@ impl Acquisition {
             let failing_since = self.observed.failing_since;
             waiter.update_queue_state(|state| {
                 state.held = held;
+                state.was_held |= held && failing_since.is_none();
                 state.failing_since = failing_since;
                 state.ours &= !held;
             });

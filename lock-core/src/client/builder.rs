@@ -42,7 +42,7 @@ pub struct ClientBuilder {
     name: Option<Arc<str>>,
     needed: Vec<Capability>,
     request_timeout: Option<Duration>,
-    unavailable_after: Duration,
+    unavailable_after: Option<Duration>,
     stop_margin: Option<Duration>,
     clock_drift: Option<f64>,
     defaults: Defaults,
@@ -120,11 +120,12 @@ impl LockClient {
                 latency: Latency::default(),
                 request_timeout: request_timeout.unwrap_or(default_timeout),
                 is_timeout_chosen: request_timeout.is_some(),
-                unavailable_after,
+                unavailable_after: unavailable_after.unwrap_or(Self::DEFAULT_UNAVAILABLE_AFTER),
+                is_patience_chosen: unavailable_after.is_some(),
                 login_pending_at: Default::default(),
                 has_allowances,
                 shortest_renewable_ttl,
-                warn_of_short_ttl: std::sync::Once::new(),
+                has_warned_of_short_ttl: Default::default(),
                 margins,
             }),
             renewal_queues: Arc::default(),
@@ -143,7 +144,7 @@ impl ClientBuilder {
             name: None,
             needed: Vec::new(),
             request_timeout: None,
-            unavailable_after: LockClient::DEFAULT_UNAVAILABLE_AFTER,
+            unavailable_after: None,
             stop_margin: None,
             clock_drift: None,
             defaults: Defaults {
@@ -289,6 +290,10 @@ impl ClientBuilder {
     /// [`ErrorKind::Unavailable`]. A [password rotation](crate::connection::Login) has its own
     /// grace period instead.
     ///
+    /// The default is five seconds. A wait that has found the key held instead gets the lock's TTL,
+    /// but at least 5 and at most 60 seconds, so that it outlasts a failover as the holder does.
+    /// The time that you set here applies to both.
+    ///
     /// # Examples
     ///
     /// ```
@@ -310,7 +315,7 @@ impl ClientBuilder {
     /// # }
     /// ```
     pub fn unavailable_after(mut self, limit: Duration) -> Self {
-        self.unavailable_after = limit;
+        self.unavailable_after = Some(limit);
         self
     }
 

@@ -91,6 +91,8 @@ impl LockClient {
     /// The default timeout for a single backend request: 2 seconds.
     pub const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
     /// The default time for which an acquisition retries a failing backend: 5 seconds.
+    ///
+    /// A wait that has found the key held [retries for longer](ClientBuilder::unavailable_after).
     pub const DEFAULT_UNAVAILABLE_AFTER: Duration = Duration::from_secs(5);
 
     /// Returns a builder for acquiring the lock named `key`.
@@ -322,7 +324,8 @@ impl LockClient {
     /// Await this before the process exits. It first waits for dropped guards to be released and
     /// for dropped acquisitions to be rolled back, which can take up to a minute if requests fail
     /// and are retried. That includes the [tasks](crate::Lease::spawn) that postpone a release. It
-    /// then waits for the observer to catch up, like [`flush`](Self::flush).
+    /// then waits for the observer to catch up, like [`flush`](Self::flush), and up to a second for
+    /// the `tracing` subscriber to receive the lines about renewals.
     ///
     /// Wrap the call in a timeout, as in the example. Any key that has not been released by then
     /// stays locked until its TTL expires.
@@ -352,6 +355,9 @@ impl LockClient {
     pub async fn drain(&self) {
         self.engine.source.counters.wait_for_background().await;
         self.flush().await;
+        if self.engine.clock.__is_system() {
+            crate::__private::log::flush().await;
+        }
     }
 
     /// Waits until the observer has received every event reported before this call.

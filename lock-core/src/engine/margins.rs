@@ -56,6 +56,12 @@ impl Margins {
         self.stop.unwrap_or_else(|| tenth().min(MAX_STOP_MARGIN))
     }
 
+    /// Returns how long a lease counts as held, measured from just before its request.
+    #[inline]
+    pub(crate) fn usable(self, ttl: Ttl) -> Duration {
+        self.validity(ttl).saturating_sub(self.stop(ttl))
+    }
+
     /// Checks that a TTL is in range and longer than the clock margin.
     pub(crate) fn usable_ttl(self, ttl: Duration) -> Result<Ttl> {
         let ttl = Ttl::new(ttl)?;
@@ -74,9 +80,9 @@ impl Margins {
 
     /// Checks that a TTL also outlasts its stop margin, and returns the usable remainder.
     pub(crate) fn usable_part(self, ttl: Ttl) -> Result<Duration> {
-        let margin = self.stop(ttl);
-        let usable = self.validity(ttl).saturating_sub(margin);
+        let usable = self.usable(ttl);
         if usable.is_zero() {
+            let margin = self.stop(ttl);
             let message = format!(
                 "the stop margin {margin:?} uses up the whole TTL {ttl}; choose a longer TTL"
             );

@@ -14,6 +14,7 @@ pub(crate) mod wait_queue;
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 pub(crate) use bound::Bound;
@@ -32,10 +33,13 @@ use crate::error::{Effect, Error, ErrorKind, Operation, Result};
 use crate::jitter::Jitter;
 use crate::limiter::{Budget, Demand, Priority};
 use crate::observe::{Reporter, Source};
-use crate::value::{FencingToken, LockKey, OwnerToken};
+use crate::value::{FencingToken, LockKey, OwnerToken, Ttl};
 
 /// How many request timeouts an examination may take, since its checks are separate requests.
 const REQUESTS_PER_EXAMINATION: u32 = 15;
+
+/// The longest outage that a wait outlasts by default.
+const LONGEST_OUTAGE: Duration = Duration::from_secs(60);
 
 /// A client's backend, clock, waiters and limits. It outlives all of the client's locks.
 pub(crate) struct Engine {
@@ -65,14 +69,16 @@ pub(crate) struct Engine {
     pub(crate) is_timeout_chosen: bool,
     /// How long an acquisition retries a failing backend before returning the error.
     pub(crate) unavailable_after: Duration,
+    /// Whether the application has set that time.
+    pub(crate) is_patience_chosen: bool,
     /// When a request last found a login pending.
     pub(crate) login_pending_at: std::sync::Mutex<Option<crate::clock::Moment>>,
     /// Whether the provider wants to know how much time each request has left.
     pub(crate) has_allowances: bool,
     /// A shorter TTL is renewed more often than the store allows. Usually zero.
     pub(crate) shortest_renewable_ttl: Duration,
-    /// Logs that at most once.
-    pub(crate) warn_of_short_ttl: std::sync::Once,
+    /// Whether that has been logged.
+    pub(crate) has_warned_of_short_ttl: AtomicBool,
     /// How much of a TTL the client relies on.
     pub(crate) margins: Margins,
 }
@@ -90,6 +96,15 @@ impl Engine {
     /// Returns the request timeout, unless it is a default. No request is awaited beyond it.
     pub(crate) fn chosen_timeout(&self) -> Option<Duration> {
         self.is_timeout_chosen.then_some(self.request_timeout)
+    }
+
+    /// Returns how long a wait that has found the key held retries a failing backend. The holder
+    /// can survive an outage of about its TTL, which is probably the waiter's too.
+    pub(crate) fn patience_behind_holder(&self, ttl: Ttl) -> Duration {
+        match self.is_patience_chosen {
+            true => self.unavailable_after,
+            false => ttl.as_duration().clamp(self.unavailable_after, LONGEST_OUTAGE),
+        }
     }
 
     /// Adds the operation, key and provider to a backend error.

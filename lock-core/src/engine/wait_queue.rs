@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 
 use tokio::sync::Notify;
 
@@ -12,7 +11,7 @@ use crate::clock::Moment;
 use crate::error::Error;
 use crate::fairness::Fairness;
 use crate::mutex;
-use crate::value::LockKey;
+use crate::value::{LockKey, Ttl};
 
 /// The local wait queues of a client, one per key.
 ///
@@ -50,6 +49,8 @@ pub(crate) struct QueueState {
     pub(crate) last_request: Moment,
     /// The last response reported the key as held.
     pub(crate) held: bool,
+    /// Some response has done so, other than one about this client's abandoned grant.
+    pub(crate) was_held: bool,
     /// This client holds the key, so its release will wake the queue.
     pub(crate) ours: bool,
     /// When the first failure since the backend's last response occurred.
@@ -79,7 +80,7 @@ struct Mailbox {
 #[derive(Debug)]
 struct Mail {
     offer: Offer,
-    /// The error that failed the whole queue.
+    /// The error with which another waiter has ended this wait.
     failure: Option<Error>,
     /// See [`Message::Redirected`].
     is_redirected: bool,
@@ -145,7 +146,7 @@ pub(crate) enum Message {
     Handed(Received),
     /// The outcome of a hand-over to this waiter is unknown, so it may still take effect.
     Missed,
-    /// The head of the queue found the backend unavailable.
+    /// The backend has been unavailable for longer than this waiter tolerates.
     Failed(Error),
     /// The callers of `until_free` in this queue should move to the other one. Readers get this
     /// too, and ignore it.
@@ -313,7 +314,7 @@ impl Drop for Successor {
 pub(crate) struct Waiter {
     queues: Arc<WaitQueues>,
     mailbox: Arc<Mailbox>,
-    /// The sequence number within the queue. If the queue fails, its replacement may reuse it.
+    /// The sequence number within the queue.
     number: u64,
     /// Whether this waiter is counted as eligible for a hand-over.
     is_eligible: bool,
@@ -355,9 +356,7 @@ impl Waiter {
     }
 
     fn with_queue<T>(&self, f: impl FnOnce(&mut WaitQueue) -> T) -> Option<T> {
-        let mut queues = self.queues.lock();
-        let queue = queues.get_mut(self.mailbox.claim.key())?;
-        self.is_in(queue).then(|| f(queue))
+        self.queues.lock().get_mut(self.mailbox.claim.key()).map(f)
     }
 
     pub(crate) fn is_head(&self) -> bool {
@@ -459,33 +458,15 @@ impl Waiter {
         self.with_queue(|queue| change(&mut queue.state));
     }
 
-    /// Fails every waiter with `error` and removes the queue. The next waiter starts a new one.
-    ///
-    /// An attempt is given no longer than its TTL. If that is less than the `request_timeout`, and
-    /// another waiter's is longer, the error may be this waiter's alone and nobody is failed.
-    pub(crate) fn fail_queue(&self, error: &Error, request_timeout: Duration) {
-        let key = self.mailbox.claim.key();
-        let ttl = self.mailbox.claim.ttl();
-        let is_shared = |queue: &WaitQueue| {
-            ttl.as_duration() >= request_timeout
-                || queue.waiters.values().all(|other| other.claim.ttl() <= ttl)
-        };
-
-        let mut queues = self.queues.lock();
-        let fails = queues.get(key).is_some_and(|queue| self.is_in(queue) && is_shared(queue));
-        let queue = fails.then(|| queues.remove(key));
-        self.queues.count.store(queues.len(), Ordering::Release);
-        drop(queues);
-
-        for mailbox in queue.flatten().into_iter().flat_map(|queue| queue.waiters.into_values()) {
-            mailbox.put(|mail| mail.failure = Some(error.clone()));
-        }
-    }
-
-    /// Returns whether this waiter belongs to `queue`, which may be the replacement for a failed
-    /// queue.
-    fn is_in(&self, queue: &WaitQueue) -> bool {
-        queue.waiters.get(&self.number).is_some_and(|one| Arc::ptr_eq(one, &self.mailbox))
+    /// Fails the other waiters that `gives_up` selects by their TTL and the time when they joined.
+    pub(crate) fn fail_others(&self, error: &Error, gives_up: impl Fn(Ttl, Moment) -> bool) {
+        self.with_queue(|queue| {
+            for (number, other) in &queue.waiters {
+                if *number != self.number && gives_up(other.claim.ttl(), other.joined) {
+                    other.put(|mail| mail.failure = Some(error.clone()));
+                }
+            }
+        });
     }
 }
 
@@ -495,26 +476,18 @@ impl Drop for Waiter {
         let key = self.mailbox.claim.key();
         let Some(queue) = queues.get_mut(key) else { return };
 
-        match queue.waiters.remove(&self.number) {
-            // Our queue failed, and a waiter in its replacement has the same number.
-            Some(other) if !Arc::ptr_eq(&other, &self.mailbox) => {
-                queue.waiters.insert(self.number, other);
-            }
-            Some(_) if queue.waiters.is_empty() => {
+        queue.waiters.remove(&self.number);
+        queue.eligible -= usize::from(self.is_eligible);
+        match queue.waiters.first_key_value() {
+            None => {
                 queues.remove(key);
                 self.queues.count.store(queues.len(), Ordering::Release);
             }
-            Some(_) => {
-                queue.eligible -= usize::from(self.is_eligible);
-                // If this client holds the key, the release will wake the new head instead.
-                if let Some((number, head)) = queue.waiters.first_key_value()
-                    && self.number < *number
-                    && !queue.state.ours
-                {
-                    head.put(|mail| mail.should_attempt = true);
-                }
+            // If this client holds the key, the release will wake the new head instead.
+            Some((number, head)) if self.number < *number && !queue.state.ours => {
+                head.put(|mail| mail.should_attempt = true);
             }
-            None => {}
+            Some(_) => {}
         }
     }
 }

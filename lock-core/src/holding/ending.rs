@@ -150,9 +150,15 @@ impl Hold {
     /// Builds the error for a request that found the key not held by this owner.
     #[cold]
     fn lost_before(&self, what: &str) -> Error {
+        let now = self.now();
+        let state = self.state();
+        let has_run_out = !state.auto_renewing && now >= state.validity.deadline();
+        let why =
+            if has_run_out { "; its TTL ran out while automatic renewal was off" } else { "" };
+
         let message = format!(
             "the lease was lost before {what}, so another owner may have held the lock in the \
-             meantime"
+             meantime{why}"
         );
         Error::new(ErrorKind::Lost, message)
     }

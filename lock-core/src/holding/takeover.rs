@@ -38,7 +38,7 @@ pub(crate) async fn resume(bound: Bound, settings: HoldSettings) -> Result<Hold>
             if has_stray_copy {
                 record_stray_renewal(&hold, ttl);
             }
-            if hold.left().is_zero() {
+            if hold.now() >= hold.stop_at() {
                 let message = "the response arrived after the resumed lease had expired";
                 return Err(Error::new(ErrorKind::Unavailable, message));
             }

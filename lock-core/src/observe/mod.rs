@@ -9,6 +9,11 @@
 //! | `INFO` | successful runs of jobs, and changes of leadership |
 //! | `DEBUG` | acquisitions with their owner's fingerprint, waits and releases |
 //!
+//! So that a stuck subscriber cannot cost a lock, what background renewals log reaches the global
+//! subscriber from a separate thread, without spans. Up to 4096 lines wait there, further ones are
+//! dropped and counted in a warning, and [`LockClient::drain`] flushes them. The memory store's
+//! renewals log directly.
+//!
 //! | metric | source |
 //! |---|---|
 //! | locks currently held | [`Counts::held`] |
@@ -64,6 +69,7 @@
 //! ```
 //!
 //! [`LockClient::counts`]: crate::LockClient::counts
+//! [`LockClient::drain`]: crate::LockClient::drain
 
 mod counts;
 mod event;

@@ -3,90 +3,19 @@
 //! A current-thread runtime between calls of `block_on` stands in for every kind of blocking.
 
 use std::future::{pending, ready};
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use lock_core::backend::{Attempt, Claim, ProviderInfo, Release, Renewal, Ttl, async_trait};
 use lock_core::clock::SystemClock;
 use lock_core::connection::{CredentialSource, Credentials, Login};
 use lock_core::loss::Loss;
-use lock_core::{Acquire, Lease, Lock, LockClient, LockProvider, Result};
+use lock_core::{Acquire, Lease, LockClient, Result};
 use lock_memory::MemoryProvider;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Handle};
 
-const TIMEOUT: Duration = Duration::from_secs(20);
-const TICK: Duration = Duration::from_millis(10);
-
-/// A store on the system clock, with something to do before each renewal.
-#[derive(Clone)]
-struct Hooked<T>(T, Arc<dyn Fn() -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>);
-
-impl<T> std::fmt::Debug for Hooked<T> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Hooked")
-    }
-}
-
-impl LockProvider for Hooked<MemoryProvider> {
-    fn info(&self) -> &ProviderInfo {
-        self.0.info()
-    }
-
-    fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
-        Arc::new(Hooked(self.0.lock(claim), Arc::clone(&self.1)))
-    }
-}
-
-#[async_trait]
-impl Lock for Hooked<Arc<dyn Lock>> {
-    async fn try_acquire(&self) -> Result<Attempt> {
-        self.0.try_acquire().await
-    }
-
-    async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
-        self.1().await;
-        self.0.renew(ttl).await
-    }
-
-    async fn release(&self) -> Result<Release> {
-        self.0.release().await
-    }
-}
-
-/// Describes a lock that is renewed all the time, on a store of its own.
-fn lock<F>(before_renewal: impl Fn() -> F + Send + Sync + 'static) -> Acquire
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let store = MemoryProvider::builder().clock(SystemClock).build();
-    let store = Hooked(store, Arc::new(move || Box::pin(before_renewal())));
-    LockClient::new(store).lock("k").renew_every(TICK)
-}
-
-fn runtime() -> Runtime {
-    Builder::new_current_thread().enable_all().build().unwrap()
-}
-
-#[track_caller]
-fn block_until(mut is_done: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_done() {
-        assert!(began.elapsed() < TIMEOUT, "timed out");
-        thread::sleep(TICK);
-    }
-}
-
-/// Blocks until a renewal that begins after this call has succeeded.
-#[track_caller]
-fn block_until_renewed(lease: &Lease) {
-    for _ in 0..2 {
-        let before = lease.held_until().unwrap();
-        block_until(|| lease.held_until().unwrap() > before);
-    }
-}
+use crate::real_time::{TICK, TIMEOUT, block_until, block_until_renewed, lock, runtime};
 
 /// Covers G3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -150,6 +79,69 @@ async fn renewals_leave_a_runtime_that_yields_only_between_long_steps() {
         assert!(began.elapsed() < TIMEOUT, "the lock was not renewed");
         thread::sleep(20 * TICK);
         tokio::task::yield_now().await;
+    }
+}
+
+/// The runtime is idle, but cannot run what the backend needs.
+///
+/// Covers G3.
+#[test]
+fn renewals_leave_a_runtime_whose_blocking_pool_is_full() {
+    let mut builder = Builder::new_multi_thread();
+    let runtime = builder.worker_threads(1).max_blocking_threads(1).enable_all().build().unwrap();
+    let (_finish, has_finished) = mpsc::channel::<()>();
+    runtime.spawn_blocking(move || has_finished.recv());
+
+    let needs_the_pool = async || tokio::task::spawn_blocking(|| ()).await.unwrap_or_default();
+    let lock = lock(needs_the_pool).ttl(Duration::from_secs(10)).renewal_timeout(20 * TICK);
+    block_until_renewed(&runtime.block_on(lock.acquire()).unwrap());
+}
+
+/// A new task starts at once, but then waits for thousands of others.
+///
+/// Covers G3.
+#[tokio::test]
+async fn renewals_leave_a_crowded_runtime_without_a_failure() {
+    let guard = lock(tokio::task::yield_now).acquire().await.unwrap();
+    let before = guard.held_until().unwrap();
+    let is_renewed = move |lease: &Lease| lease.held_until().unwrap() > before;
+
+    let mut crowd = tokio::task::JoinSet::new();
+    for _ in 0..30_000 {
+        let lease = Lease::clone(&guard);
+        crowd.spawn(async move {
+            if !is_renewed(&lease) {
+                thread::sleep(TICK / 10);
+            }
+        });
+    }
+    crowd.join_all().await;
+
+    assert!(is_renewed(&guard));
+    tokio::select! {
+        biased;
+        risk = guard.at_risk() => panic!("{risk:?}"),
+        () = ready(()) => {}
+    }
+}
+
+/// A handle would keep the runtime's file descriptors open, and also its hooks.
+///
+/// Covers G5.
+#[test]
+fn runtime_that_has_shut_down_is_not_kept_alive() {
+    let locks = LockClient::new(MemoryProvider::builder().clock(SystemClock).build());
+    let runtimes = Arc::new(());
+    for mut builder in [Builder::new_current_thread(), Builder::new_multi_thread()] {
+        let hook = Arc::clone(&runtimes);
+        let runtime = builder.on_thread_stop(move || _ = &hook).enable_all().build().unwrap();
+        drop(builder);
+
+        // Long enough for the watchdog to have spawned a task.
+        let work = locks.lock("k").run(async |_| tokio::time::sleep(15 * TICK).await);
+        runtime.block_on(work).unwrap();
+        drop(runtime);
+        assert_eq!(Arc::strong_count(&runtimes), 1);
     }
 }
 

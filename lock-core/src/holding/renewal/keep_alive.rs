@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::batch::{self, FollowUp};
 use super::interval::{After, next_due};
@@ -21,12 +22,12 @@ use crate::limiter::Budget;
 pub(crate) fn keep_alive(hold: &Arc<Hold>) {
     hold.stop_if_due(); // a lease that ran out before this call is not blamed on the runtime
     if !std::mem::replace(&mut hold.state().auto_renewing, true) {
-        if limits::has_too_short_ttl(hold) {
-            let key = hold.bound.key();
-            let warn = || tracing::warn!(%key, "{}", limits::describe_short_ttl(hold));
-            hold.bound.engine.warn_of_short_ttl.call_once(warn);
-        }
         schedule(hold, After::Grant);
+        if limits::has_too_short_ttl(hold)
+            && !hold.bound.engine.has_warned_of_short_ttl.swap(true, Relaxed)
+        {
+            tracing::warn!(key = %hold.bound.key(), "{}", limits::describe_short_ttl(hold));
+        }
     }
 }
 
@@ -44,7 +45,7 @@ fn schedule(hold: &Arc<Hold>, after: After) {
     drop(state);
 
     if let Some(timer) = timer {
-        timer.start();
+        timer.start(&hold.bound.runtime);
     }
 }
 

@@ -8,9 +8,8 @@ use std::time::Duration;
 use foldhash::HashMap;
 use tokio::runtime::{self, Handle, RuntimeFlavor};
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
 
-use super::home::Home;
+use super::home::Pings;
 use super::queue::{Due, RenewalQueue};
 use super::watchdog;
 use crate::__private::{background, spawn_on};
@@ -43,19 +42,25 @@ impl fmt::Debug for RenewalQueues {
 /// A queue, and the state of its timer. It lives as long as the timer's task.
 struct TimedQueue {
     locks: RenewalQueue,
+    /// The runtime that has acquired the locks, or `None` while there are none. A handle keeps a
+    /// runtime's file descriptors open after it has shut down.
+    home: Option<Handle>,
     shared: Arc<Shared>,
     /// The end and the total length of the timer's current sleep.
     wakes_at: Moment,
     sleeps_for: Duration,
-    /// The task that the watchdog spawned last.
-    nudge: Option<JoinHandle<()>>,
 }
 
 /// What a timer shares with its queue.
 struct Shared {
-    home: Arc<Home>,
-    /// The runtime that runs the timer and the renewals that it starts.
-    runtime: Handle,
+    home: runtime::Id,
+    /// Whether another thread of the home could take over from one that is blocked.
+    has_workers: bool,
+    pings: Arc<Pings>,
+    /// The runtime that runs the timer and the renewals that it starts, unless the home does.
+    background: Option<Handle>,
+    /// Whether a task that the watchdog has spawned has yet to run.
+    is_nudged: AtomicBool,
     clock: Arc<dyn Clock>,
     /// Starts the renewals of locks that are due.
     renew: Renew,
@@ -78,17 +83,18 @@ impl RenewalQueues {
         let mut timer = None;
         let mut queues = mutex::lock(&self.by_runtime);
         let queue = queues.entry(runtime.id()).or_insert_with(|| {
-            if has_workers(runtime) && !self.is_watched.load(Relaxed) {
+            let queue = TimedQueue::new(&hold.bound, renew);
+            if queue.shared.has_workers && !self.is_watched.load(Relaxed) {
                 let queues = Arc::downgrade(self);
                 let nudge = move || queues.upgrade().is_some_and(|queues| queues.nudge());
                 self.is_watched.store(watchdog::watch(nudge), Relaxed);
             }
 
-            let queue = TimedQueue::new(&hold.bound, renew);
             timer = Some(Timer { queues: Arc::clone(self), shared: Arc::clone(&queue.shared) });
             queue
         });
 
+        queue.home.get_or_insert_with(|| runtime.clone());
         queue.insert(*id, due, Arc::clone(hold));
         timer
     }
@@ -106,34 +112,39 @@ impl RenewalQueues {
     pub(crate) fn remove(&self, bound: &Bound) {
         if let Some(queue) = mutex::lock(&self.by_runtime).get_mut(&bound.runtime.id()) {
             queue.locks.remove(bound.id);
-            if queue.locks.is_empty() && queue.sleeps_for > IDLE_TIME {
-                queue.shared.wake.notify_one();
+            if queue.locks.is_empty() {
+                queue.home = None;
+                if queue.sleeps_for > IDLE_TIME {
+                    queue.shared.wake.notify_one();
+                }
             }
         }
     }
 
-    /// Returns the runtime that has acquired a lock, if any of its locks is being renewed.
-    pub(super) fn home(&self, bound: &Bound) -> Option<Arc<Home>> {
+    /// Returns the pings of the runtime that has acquired a lock, if it has a queue.
+    pub(super) fn pings(&self, bound: &Bound) -> Option<Arc<Pings>> {
         let queues = mutex::lock(&self.by_runtime);
-        queues.get(&bound.runtime.id()).map(|queue| Arc::clone(&queue.shared.home))
+        queues.get(&bound.runtime.id()).map(|queue| Arc::clone(&queue.shared.pings))
     }
 
     /// Wakes an idle worker of each runtime. If the timer runs there too, that worker starts the
     /// renewals that it has missed. Returns `false` if there is no such runtime left to watch.
     fn nudge(self: &Arc<Self>) -> bool {
         let mut is_watched = false;
-        let mut queues = mutex::lock(&self.by_runtime);
-        for (&id, queue) in queues.iter_mut() {
-            let home = &queue.shared.home.runtime;
-            is_watched |= has_workers(home);
-            if has_workers(home) && queue.nudge.as_ref().is_none_or(JoinHandle::is_finished) {
+        let queues = mutex::lock(&self.by_runtime);
+        for TimedQueue { home, shared, .. } in queues.values() {
+            is_watched |= shared.has_workers;
+            if let Some(home) = home.as_ref().filter(|_| shared.has_workers)
+                && !shared.is_nudged.swap(true, Relaxed)
+            {
                 let queues = Arc::clone(self);
-                let shared = Arc::clone(&queue.shared);
-                queue.nudge = Some(spawn_on(home, async move {
-                    if shared.runtime.id() == id {
-                        (shared.renew)(queues.take_due(id, shared.clock.now()));
+                let shared = Arc::clone(shared);
+                spawn_on(home, async move {
+                    shared.is_nudged.store(false, Relaxed);
+                    if shared.background.is_none() {
+                        (shared.renew)(queues.take_due(shared.home, shared.clock.now()));
                     }
-                }));
+                });
             }
         }
         self.is_watched.store(is_watched, Relaxed);
@@ -146,26 +157,27 @@ impl RenewalQueues {
     }
 }
 
-/// Returns whether another thread could take over from one that is blocked.
-fn has_workers(runtime: &Handle) -> bool {
-    runtime.runtime_flavor() == RuntimeFlavor::MultiThread
-}
-
 impl TimedQueue {
     #[cold]
     fn new(bound: &Bound, renew: Renew) -> Self {
         // Any other clock may depend on the caller's runtime, as tokio's paused time does.
         let clock = Arc::clone(&bound.engine.clock);
-        let runtime = clock.__is_system().then(background).flatten();
-        let runtime = runtime.unwrap_or_else(|| bound.runtime.clone());
-
-        let home = Arc::new(Home::new(bound.runtime.clone()));
+        let shared = Shared {
+            home: bound.runtime.id(),
+            has_workers: bound.runtime.runtime_flavor() == RuntimeFlavor::MultiThread,
+            pings: Arc::default(),
+            background: clock.__is_system().then(background).flatten(),
+            is_nudged: AtomicBool::new(false),
+            clock,
+            renew,
+            wake: Notify::new(),
+        };
         Self {
             locks: RenewalQueue::default(),
-            shared: Arc::new(Shared { home, runtime, clock, renew, wake: Notify::new() }),
+            home: None,
+            shared: Arc::new(shared),
             wakes_at: Moment::NEVER,
             sleeps_for: Duration::ZERO,
-            nudge: None,
         }
     }
 
@@ -187,8 +199,8 @@ pub(super) struct Timer {
 
 impl Timer {
     /// Spawns the task that starts renewals as they become due, until no lock is left.
-    pub(super) fn start(self) {
-        let runtime = self.shared.runtime.clone();
+    pub(super) fn start(self, home: &Handle) {
+        let runtime = self.shared.background.as_ref().unwrap_or(home).clone();
         spawn_on(&runtime, async move {
             while let Some(due) = self.wait_for_due().await {
                 (self.shared.renew)(due);
@@ -206,11 +218,11 @@ impl Timer {
             let now = clock.now();
             let wakes_at = {
                 let mut queues = mutex::lock(&self.queues.by_runtime);
-                let queue = queues.get_mut(&home.runtime.id())?;
+                let queue = queues.get_mut(home)?;
                 let is_idle = queue.locks.is_empty();
                 if is_idle && now >= queue.wakes_at {
                     // Removed under the mutex, so that the next lock gets a new timer.
-                    queues.remove(&home.runtime.id());
+                    queues.remove(home);
                     return None;
                 }
 
@@ -241,7 +253,7 @@ impl Timer {
 impl Drop for Timer {
     /// Removes the queue when the timer's runtime shuts down.
     fn drop(&mut self) {
-        let id = self.shared.home.runtime.id();
+        let id = self.shared.home;
         let mut queues = mutex::lock(&self.queues.by_runtime);
         if queues.get(&id).is_some_and(|queue| Arc::ptr_eq(&queue.shared, &self.shared)) {
             let _queue = queues.remove(&id);

@@ -2,6 +2,7 @@
 //! that need many iterations, and signals from a store-side queue.
 
 mod leases;
+mod outages;
 mod traits;
 mod undo;
 mod waiting;
