@@ -34,7 +34,7 @@ use crate::value::{LockKey, OwnerToken};
 /// |---|---|
 /// | Send the [`fencing_token`](crate::Lease::fencing_token) with every write, and have the resource reject smaller ones, as a [`FencingGate`](crate::fencing::FencingGate) does. | Late writes are rejected. |
 /// | Check [`is_held`](crate::Lease::is_held) between steps, or let [`Acquire::run`] stop the work when the lock is lost. | Little work is wasted. |
-/// | Choose a TTL well above the longest pause you expect, and renew the lease while you work. | Locks are rarely lost. |
+/// | Choose a TTL well above the longest pause you expect. The client renews the lease in the background. | Locks are rarely lost. |
 ///
 /// What survives a failover depends on the store; see `docs/stores` in the repository. Codes such
 /// as "guarantee P2" refer to `docs/guarantees.md`.
@@ -64,7 +64,7 @@ use crate::value::{LockKey, OwnerToken};
 /// // … write to the ledger with guard.fencing_token() …
 /// guard.release().await?;
 ///
-/// // Or let `run` renew the lease, and cancel the work if the lock is lost:
+/// // Or let `run` release the lock, and cancel the work if the lock is lost:
 /// let total = locks.lock("invoice/42").run(|lease| async move {
 ///     println!("holding {} with {:?}", lease.key(), lease.fencing_token());
 ///     42

@@ -305,7 +305,8 @@ impl Acquire {
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
     ///
-    /// let guard = locks.lock("k").ttl(Duration::from_millis(90)).acquire().await?;
+    /// let template = locks.lock("k").ttl(Duration::from_millis(90)).no_renewal();
+    /// let guard = template.auto_renew().acquire().await?;
     /// tokio::time::sleep(Duration::from_millis(180)).await; // two TTLs later
     /// assert!(guard.is_held());
     /// # Ok(())
