@@ -94,14 +94,9 @@ impl Acquisition {
 
     /// Turns a grant into a hold, unless that would already count as lost.
     pub(super) fn accept(&mut self, mut received: Received, now: Moment) -> Result<Arc<Hold>> {
-        let age = now.since(received.sent);
-        let has_expired = age >= self.bound.engine.margins.usable(self.bound.claim.ttl());
-        if has_expired || self.holding.max_hold.is_some_and(|limit| age >= limit) {
+        if now >= received.sent.after(self.bound.engine.margins.usable(self.bound.claim.ttl())) {
             self.undo_state.stray = true;
-            let message = match has_expired {
-                true => "the grant arrived after its lease had expired, or was about to",
-                false => "the grant arrived after the maximum hold time; allow a longer one",
-            };
+            let message = "the grant arrived after its lease had expired, or was about to";
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
 

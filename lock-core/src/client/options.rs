@@ -258,7 +258,7 @@ impl Acquire {
 
     /// Declares the lock lost once it has been held for this long.
     ///
-    /// Renewals do not extend this limit.
+    /// The time counts from when the grant arrives, and renewals do not extend it.
     ///
     /// # Examples
     ///

@@ -61,7 +61,9 @@ impl Hold {
         let Received { grant, sent, waited_until, chain } = received;
         let HoldSettings { renewal_queues, max_hold, renewals } = settings;
         let validity = Validity::granted(sent, bound.claim.ttl(), bound.engine.margins);
-        let mut cold = ColdState::new(*max_hold, *renewals, sent);
+        // Counted from now, so that a grant that was long on its way is not lost on arrival.
+        let hold_until = max_hold.map(|limit| bound.engine.clock.now().after(limit));
+        let mut cold = ColdState::new(hold_until, *renewals);
         if waited_until.is_some() {
             cold.get_or_insert_default().waited_until = waited_until;
         }

@@ -74,15 +74,10 @@ pub(super) struct ColdState {
 
 impl ColdState {
     /// Creates the state from the caller's settings, or returns `None` if there are none.
-    pub(super) fn new(
-        max_hold: Option<Duration>,
-        renewals: RenewalSettings,
-        sent: Moment,
-    ) -> Option<Box<Self>> {
-        if max_hold.is_none() && renewals == RenewalSettings::default() {
+    pub(super) fn new(hold_until: Option<Moment>, renewals: RenewalSettings) -> Option<Box<Self>> {
+        if hold_until.is_none() && renewals == RenewalSettings::default() {
             return None;
         }
-        let hold_until = max_hold.map(|limit| sent.after(limit));
         Some(Box::new(Self { renewal: RenewalState::new(renewals), hold_until, ..Self::default() }))
     }
 }
