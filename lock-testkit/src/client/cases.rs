@@ -30,7 +30,13 @@ macro_rules! __client_cases {
                 the_first_request_after_a_disconnect_succeeds,
                 a_closed_connection_excuses_no_loss,
                 one_client_serves_many_runtimes,
+            }
+            blocking renewals {
                 renewals_continue_while_the_runtime_is_blocked,
+                renewals_continue_among_blocked_requests,
+                renewals_continue_among_unpolled_requests,
+                renewals_continue_while_the_blocking_pool_is_full,
+                renewals_continue_while_the_runtime_is_crowded,
             }
             asynchronous tickets {
                 h1_a_ticket_works_once,

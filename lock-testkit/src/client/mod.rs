@@ -7,6 +7,7 @@ mod load;
 mod processes;
 #[cfg(feature = "recipes")]
 mod recipes;
+mod renewals;
 mod runner;
 mod runtimes;
 mod slow_link;
@@ -25,7 +26,7 @@ pub use subject::ClientSubject;
 ///
 /// | cases | feature | what they do |
 /// |---|---|---|
-/// | client | | bursts of jobs, hundreds of renewed locks, closed connections, several runtimes |
+/// | client | | bursts of jobs, hundreds of renewed locks, closed connections, blocked runtimes |
 /// | faults | | silent connections, distant readers, a blocked key, a frozen store |
 /// | recipes | `recipes` | the jobs, elections, lock sets and idempotency keys of `lock-recipes` |
 /// | processes | `processes` (Unix) | processes contend for a key while being killed and stopped |

@@ -3,10 +3,10 @@
 use std::sync::Barrier;
 use std::time::Instant;
 
-use lock_core::{Capability, Error, LockGuard, Result};
+use lock_core::{Capability, Error, Result};
 use tokio::time::sleep;
 
-use super::store::{SOON, Store, Verdict, builder, local_runtime, ms, needs, scaled};
+use super::store::{SOON, Store, Verdict, local_runtime, ms, needs, scaled};
 use crate::base::skip::{Skip, SkipKind};
 
 /// The server closes every connection before each kind of request, which must succeed anyway.
@@ -89,43 +89,6 @@ pub(super) fn a_closed_connection_excuses_no_loss(store: &Store) -> Verdict {
         );
     }
     Ok(())
-}
-
-/// The runtime that has acquired a lock stands still, as it does under blocking work and between
-/// calls of `block_on`. It then runs again, and finally shuts down.
-///
-/// Covers G3.
-pub(super) fn renewals_continue_while_the_runtime_is_blocked(store: &Store) -> Verdict {
-    let runtime = local_runtime();
-    let locks = builder(runtime.block_on(store.provider())).build().unwrap();
-    if !locks.clock().__is_system() {
-        return Err(Skip { kind: SkipKind::OptIn, ..needs("the system clock") });
-    }
-
-    let stalls = store.stalls();
-    let acquire = |key| locks.lock(key).renew_every(ms(500)).acquire();
-    let wait_for_renewal = |guard: &LockGuard, when: &str| {
-        // A renewal that is in flight already does not count.
-        let renewed = locks.clock().now().after(guard.ttl());
-        while guard.held_until().is_some_and(|until| until < renewed) && guard.is_held() {
-            std::thread::sleep(ms(10));
-        }
-        if !guard.is_held() {
-            stalls.excuse(guard.ttl())?;
-            panic!(
-                "guarantee G3: the lock was not renewed {when}; a connection works only while the \
-                 runtime that opened it runs, so keep one for each runtime"
-            );
-        }
-        Ok(())
-    };
-
-    let first = runtime.block_on(acquire("first")).unwrap();
-    wait_for_renewal(&first, "while its runtime was blocked")?;
-
-    let second = runtime.block_on(acquire("second")).unwrap();
-    drop(runtime);
-    wait_for_renewal(&second, "after its runtime had shut down")
 }
 
 /// Threads with a runtime each share one client, like tests that share a `static`. The runtime

@@ -152,7 +152,8 @@ const RECIPES: [&str; 5] = [
 const CROWDS: &str = "process tickets";
 
 /// The families of client cases that inject faults into a store and its connections.
-const FAULTS: [&str; 3] = ["asynchronous faults", "blocking runtimes", "process contention"];
+const FAULTS: [&str; 4] =
+    ["asynchronous faults", "blocking runtimes", "blocking renewals", "process contention"];
 
 /// The tests that assert a latency of under two seconds.
 pub(super) const LATENCY_BOUNDS: [&str; 7] = [
