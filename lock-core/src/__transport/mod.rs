@@ -8,6 +8,7 @@ mod queueing;
 mod renewing;
 mod sessions;
 mod silence;
+mod split;
 
 pub(crate) use allowance::LoginStatus;
 pub use allowance::{Allowance, delayed_by, report_login, time_left};
@@ -17,3 +18,4 @@ pub use queueing::{as_queueing, is_queueing};
 pub use renewing::{as_renewal, renewing_since};
 pub use sessions::{NOTICE_CLOSURE, SessionSlot, Sessions};
 pub use silence::{Health, Probes, Silence, Waiting, open_patiently};
+pub use split::Split;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
+use super::Split;
 use crate::__private::spawn;
 use crate::error::Result;
 use crate::mutex::lock;
@@ -187,22 +188,25 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// Runs the probes for one connection or pool, one at a time.
+/// Runs the probes for one connection or pool, one at a time. The background runtime runs its own,
+/// because a probe on a blocked runtime never ends.
 #[derive(Debug, Default)]
-pub struct Probes(Arc<Mutex<ProbeState>>);
+pub struct Probes {
+    states: Split<Arc<Mutex<ProbeState>>>,
+    opening_took: Mutex<Duration>,
+}
 
 #[derive(Debug, Default)]
 struct ProbeState {
     running_since: Option<Instant>,
     /// When the last probe ended without replacing anything.
     failed_at: Option<Instant>,
-    opening_took: Duration,
 }
 
 impl Probes {
     /// Records how long it took to open a connection, from which a probe's head start follows.
     pub fn record_opening(&self, took: Duration) {
-        lock(&self.0).opening_took = took;
+        *lock(&self.opening_took) = took;
     }
 
     /// Gives a probe a head start over a suspect connection, and starts one if none is running.
@@ -228,18 +232,17 @@ impl Probes {
     }
 
     fn begin(&self) -> Option<RunningProbe> {
-        let mut state = lock(&self.0);
+        let mut state = lock(self.states.current());
         let has_just_failed = state.failed_at.is_some_and(|at| at.elapsed() < SUSPECT_AFTER);
         (state.running_since.is_none() && !has_just_failed).then(|| {
             state.running_since = Some(Instant::now());
-            RunningProbe(Arc::clone(&self.0))
+            RunningProbe(Arc::clone(self.states.current()))
         })
     }
 
     fn has_head_start(&self) -> bool {
-        let state = lock(&self.0);
-        let head_start = (2 * state.opening_took).clamp(MIN_HEAD_START, MAX_HEAD_START);
-        state.running_since.is_some_and(|since| since.elapsed() < head_start)
+        let head_start = (2 * *lock(&self.opening_took)).clamp(MIN_HEAD_START, MAX_HEAD_START);
+        lock(self.states.current()).running_since.is_some_and(|since| since.elapsed() < head_start)
     }
 }
 
@@ -316,6 +319,17 @@ mod tests {
             sleep(ms(opening)).await;
             assert_eq!(silence.health(), Health::Responsive);
         }
+    }
+
+    /// Covers G3.
+    #[tokio::test]
+    async fn probe_of_a_blocked_runtime_delays_only_the_application() {
+        let probes = Arc::new(Probes::default());
+        let _never_ends = probes.begin().unwrap();
+        assert!(probes.begin().is_none());
+
+        let background = crate::__private::background().unwrap();
+        assert!(background.spawn(async move { probes.begin().is_some() }).await.unwrap());
     }
 
     /// A statement that is blocked on one connection says nothing about the rest of its pool.
