@@ -60,6 +60,12 @@ pub(crate) trait Driver: Send + Sync {
     /// Gets rid of idle connections that may have gone silent within the last `time`.
     fn evict_silent(&self, time: Duration);
 
+    /// Closes a connection that the provider has opened, even if it is in use, and returns whether
+    /// there was one.
+    fn close_one(&self) -> bool {
+        false
+    }
+
     /// Returns whether the latest connection is encrypted, unless the application opened it.
     fn is_encrypted(&self) -> Option<bool> {
         None

@@ -142,7 +142,7 @@ impl PostgresConfig {
     ///
     /// Each request occupies one connection while it runs. One more connection listens for
     /// notifications once a caller waits. While the pool is exhausted, renewals and releases open
-    /// up to four more.
+    /// up to four more, and so do renewals that the application's runtime cannot send.
     pub fn connections(mut self, max: usize) -> Self {
         self.connections = max;
         self

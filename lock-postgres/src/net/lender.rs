@@ -1,4 +1,7 @@
 //! Lends one connection per request, and recovers the connections of abandoned requests.
+//!
+//! The background runtime has a reserve of its own, and avoids the pool. The pool's connections may
+//! need a runtime that is blocked, and one that is returned to it may go to a task of that runtime.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -6,9 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use lock_core::__private::locked;
+use lock_core::__private::{is_in_background, locked};
 use lock_core::__transport::{
-    Health, Probes, SessionSlot, Sessions, Silence, Waiting, lasting, open_patiently,
+    Health, NOTICE_CLOSURE, Probes, SessionSlot, Sessions, Silence, Split, Waiting, lasting,
+    open_patiently,
 };
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
@@ -17,6 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 
 use crate::driver::{Connection, Driver};
+use crate::error::is_full;
 
 /// How long a renewal or release waits for the pool before it opens a reserve connection.
 const RESERVE_AFTER: Duration = Duration::from_millis(500);
@@ -32,7 +37,7 @@ const SHARED_POOL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// a request for which it is opening another, and a full server never accepts that.
 const IDLE_POLL: Duration = Duration::from_millis(10);
 
-/// The number of reserve connections. It is small so that a burst cannot exhaust the server's.
+/// The number of connections in a reserve. It is small so that a burst cannot exhaust the server's.
 const MAX_RESERVE: usize = 4;
 
 /// How long a connection may keep opening after its request was abandoned, and the minimum time
@@ -67,10 +72,7 @@ pub(crate) struct Lender {
     pool: Arc<dyn Driver>,
     /// Whether the application uses the pool too, in which case waiting for it may be futile.
     is_shared: bool,
-    reserve_permits: Arc<Semaphore>,
-    idle_reserve: Mutex<Vec<Checkout>>,
-    /// The requests that would take a returned connection.
-    waiters: Mutex<VecDeque<oneshot::Sender<Checkout>>>,
+    reserves: Split<Reserve>,
     silence: Silence,
     probes: Probes,
     /// When a probe last showed that the older connections are silent.
@@ -82,11 +84,43 @@ pub(crate) struct Lender {
     abandoned: Arc<Sessions>,
 }
 
+/// The connections outside the pool.
+struct Reserve {
+    permits: Arc<Semaphore>,
+    /// Has a further reference for each connection that has finished opening.
+    open: Arc<()>,
+    idle: Mutex<Vec<Checkout>>,
+    /// The requests that would take a returned connection, even a pooled one.
+    waiters: Mutex<VecDeque<oneshot::Sender<Checkout>>>,
+}
+
+impl Reserve {
+    fn new() -> Self {
+        let permits = Arc::new(Semaphore::new(MAX_RESERVE));
+        Self { permits, open: Arc::default(), idle: Mutex::default(), waiters: Mutex::default() }
+    }
+
+    /// Counts a connection as part of this reserve.
+    fn add(&self, connection: Box<dyn Connection>, permit: OwnedSemaphorePermit) -> Checkout {
+        Checkout { connection, reserve: Some((permit, Arc::clone(&self.open))) }
+    }
+
+    /// Returns whether a connection is open, or is being opened.
+    fn is_in_use(&self) -> bool {
+        self.permits.available_permits() < MAX_RESERVE
+    }
+
+    fn take_idle(&self) -> Option<Checkout> {
+        let mut idle = locked(&self.idle);
+        std::iter::from_fn(|| idle.pop()).find(|reserve| !reserve.connection.is_closed())
+    }
+}
+
 /// A pooled or reserve connection.
 struct Checkout {
     connection: Box<dyn Connection>,
     /// Counts a reserve connection for as long as it is open.
-    reserve: Option<OwnedSemaphorePermit>,
+    reserve: Option<(OwnedSemaphorePermit, Arc<()>)>,
 }
 
 impl Lender {
@@ -94,9 +128,7 @@ impl Lender {
         Arc::new(Self {
             pool,
             is_shared,
-            reserve_permits: Arc::new(Semaphore::new(MAX_RESERVE)),
-            idle_reserve: Mutex::default(),
-            waiters: Mutex::default(),
+            reserves: Split::new(Reserve::new),
             silence: Silence::default(),
             probes: Probes::default(),
             found_silent: Mutex::default(),
@@ -131,6 +163,10 @@ impl Lender {
             return Ok(Lent::new(self, reserve, purpose));
         }
 
+        if is_in_background() {
+            return Box::pin(self.find_in_background(purpose)).await;
+        }
+
         let has_no_idle = self.pool.idle() == 0;
         let is_exhausted = self.is_shared && has_no_idle;
         // While a failure is held back, nothing else would take an idle connection.
@@ -151,12 +187,31 @@ impl Lender {
         }
     }
 
-    /// Returns whether any connection is open, or a reserve connection is being opened.
-    fn has_open(&self) -> bool {
-        self.pool.size() > 0 || self.reserve_permits.available_permits() < MAX_RESERVE
+    /// Opens a reserve connection. If that fails, the pool is worth a try, because its connections
+    /// may belong to a runtime that still runs.
+    async fn find_in_background<'a>(self: &'a Arc<Self>, purpose: Purpose<'a>) -> Result<Lent<'a>> {
+        let has_others = || self.reserves.background.is_in_use();
+        let opened = async {
+            match self.open_reserve_in_turn().await {
+                Err(_) if self.pool.idle() > 0 && !has_others() => self.lend_pooled(purpose).await,
+                reserve => Ok(Lent::new(self, reserve?, purpose)),
+            }
+        };
+        tokio::select! {
+            biased;
+            returned = self.next_returned() => Ok(Lent::new(self, returned, purpose)),
+            opened = open_patiently(opened, has_others) => opened,
+        }
     }
 
-    /// Waits for the pool to have an idle connection at a time when `is_needed` returns true.
+    /// Returns whether any connection is open, or a reserve connection is being opened.
+    fn has_open(&self) -> bool {
+        let Split { application, background } = &self.reserves;
+        self.pool.size() > 0 || application.is_in_use() || background.is_in_use()
+    }
+
+    /// Waits for an idle connection in a reserve, or in the pool at a time when `is_needed` returns
+    /// true.
     async fn next_idle<'a>(
         self: &'a Arc<Self>,
         purpose: Purpose<'a>,
@@ -164,6 +219,9 @@ impl Lender {
     ) -> Lent<'a> {
         loop {
             sleep(IDLE_POLL).await;
+            if let Some(reserve) = self.take_reserve() {
+                return Lent::new(self, reserve, purpose);
+            }
             if is_needed()
                 && self.pool.idle() > 0
                 && let Ok(lent) = Box::pin(self.lend_pooled(purpose)).await
@@ -188,24 +246,43 @@ impl Lender {
             }
         }
 
-        let Ok(permit) = Arc::clone(&self.reserve_permits).acquire_owned().await else {
+        Box::pin(open_patiently(self.open_reserve_in_turn(), || self.has_open())).await
+    }
+
+    async fn open_reserve_in_turn(&self) -> Result<Checkout> {
+        let Ok(permit) = Arc::clone(&self.reserves.current().permits).acquire_owned().await else {
             return pending().await;
         };
-        Box::pin(open_patiently(self.open_reserve(permit), || self.has_open())).await
+        self.open_reserve(permit).await
     }
 
     async fn open_reserve(&self, permit: OwnedSemaphorePermit) -> Result<Checkout> {
         let began = Instant::now();
-        let connection = self.pool.open_reserve().await?;
+        let mut opened = self.pool.open_reserve().await;
+        if opened.as_ref().is_err_and(is_full) && self.may_make_room() && self.pool.close_one() {
+            sleep(NOTICE_CLOSURE).await;
+            opened = self.pool.open_reserve().await;
+        }
+
+        let connection = opened?;
         self.probes.record_opening(began.elapsed());
-        Ok(Checkout { connection, reserve: Some(permit) })
+        Ok(self.reserves.current().add(connection, permit))
+    }
+
+    /// Returns whether to close another connection on a full server. Only the background runtime
+    /// does so, for its first connection, and not while a response may merely be slow.
+    fn may_make_room(&self) -> bool {
+        let has_none = Arc::strong_count(&self.reserves.background.open) == 1;
+        let waited = self.silence.duration();
+        is_in_background() && has_none && (waited.is_zero() || waited >= Silence::LONGEST_RESPONSE)
     }
 
     /// Closes the idle connections if a new one opens before any of the others responds. They may
     /// be silent too, and finding out would cost a timeout each.
     async fn probe(self: Arc<Self>) -> bool {
-        locked(&self.idle_reserve).clear();
-        let Ok(permit) = Arc::clone(&self.reserve_permits).try_acquire_owned() else {
+        let Reserve { permits, idle, .. } = self.reserves.current();
+        locked(idle).clear();
+        let Ok(permit) = Arc::clone(permits).try_acquire_owned() else {
             return false;
         };
         let Ok(reserve) = self.open_reserve(permit).await else { return false };
@@ -214,9 +291,7 @@ impl Lender {
         if is_better {
             self.pool.evict_silent(self.silence.duration());
             *locked(&self.found_silent) = Some(Instant::now());
-            self.offer(reserve)
-                .into_iter()
-                .for_each(|reserve| locked(&self.idle_reserve).push(reserve));
+            self.offer(reserve).into_iter().for_each(|reserve| locked(idle).push(reserve));
             self.silence.reset();
         }
         is_better
@@ -247,13 +322,20 @@ impl Lender {
     /// Records that a connection turned out to be closed. The server may have closed the idle ones
     /// too, so each is checked before its next request.
     pub(crate) fn suspect_idle(&self) {
-        locked(&self.idle_reserve).clear();
+        locked(&self.reserves.application.idle).clear();
+        locked(&self.reserves.background.idle).clear();
         self.suspects.store(self.pool.idle(), Ordering::Relaxed);
     }
 
+    /// Takes an idle reserve connection. The application may take over one of the background
+    /// runtime, since the server may allow no other. That leaves room there to open the next.
     fn take_reserve(&self) -> Option<Checkout> {
-        let mut idle = locked(&self.idle_reserve);
-        std::iter::from_fn(|| idle.pop()).find(|reserve| !reserve.connection.is_closed())
+        let reserve = self.reserves.current();
+        reserve.take_idle().or_else(|| {
+            let background = Some(&self.reserves.background).filter(|other| other.is_in_use())?;
+            let permit = Arc::clone(&reserve.permits).try_acquire_owned().ok()?;
+            Some(reserve.add(background.take_idle()?.connection, permit))
+        })
     }
 
     /// Waits for another request to return its connection, which may be sooner than a new one
@@ -261,7 +343,7 @@ impl Lender {
     async fn next_returned(&self) -> Checkout {
         let (sender, returned) = oneshot::channel();
         {
-            let mut waiters = locked(&self.waiters);
+            let mut waiters = locked(&self.reserves.current().waiters);
             waiters.retain(|waiter| !waiter.is_closed());
             waiters.push_back(sender);
         }
@@ -277,21 +359,22 @@ impl Lender {
 
     /// Passes a connection to the first waiting request, or returns it if there is none.
     fn offer(&self, mut checkout: Checkout) -> Option<Checkout> {
+        let waiters = &self.reserves.current().waiters;
         loop {
-            let Some(waiter) = locked(&self.waiters).pop_front() else { return Some(checkout) };
+            let Some(waiter) = locked(waiters).pop_front() else { return Some(checkout) };
             checkout = waiter.send(checkout).err()?;
         }
     }
 
-    /// Makes a connection available again. The application's own waiters keep their turn, and the
+    /// Makes a connection available again. The application's own waiters keep their turn, and its
     /// reserve is kept only while the pool is exhausted.
     fn put_back(&self, checkout: Checkout) {
         if (checkout.reserve.is_some() || !self.is_shared)
             && let Some(checkout) = self.offer(checkout)
             && checkout.reserve.is_some()
-            && self.pool.idle() == 0
+            && (is_in_background() || self.pool.idle() == 0)
         {
-            locked(&self.idle_reserve).push(checkout);
+            locked(&self.reserves.current().idle).push(checkout);
         }
     }
 }

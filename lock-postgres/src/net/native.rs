@@ -9,8 +9,6 @@ use deadpool::managed::{
     Manager, Metrics, Object, Pool, PoolError, QueueMode, RecycleError, RecycleResult,
 };
 use deadpool_postgres::ClientWrapper;
-use lock_core::__private::is_in_background;
-use lock_core::__transport::NOTICE_CLOSURE;
 use lock_core::backend::Effect;
 use lock_core::connection::{Credentials, Login, Secrets};
 use lock_core::{Error, ErrorKind, Result};
@@ -18,7 +16,7 @@ use tokio_postgres::SimpleQueryMessage;
 use tokio_postgres::error::SqlState;
 
 use crate::driver::{Argument, Connection, Driver, IS_IDLE, Row};
-use crate::error::{is_full, translate, translate_connecting, translate_pool};
+use crate::error::{translate, translate_connecting, translate_pool};
 use crate::net::dial::Dialer;
 use crate::net::tasks::Tasks;
 
@@ -43,13 +41,7 @@ impl Manager for OwnManager {
 
     async fn create(&self) -> Result<OwnClient> {
         let retirements = self.retirements.load(Ordering::Relaxed);
-        let mut opened = self.dialer.open_with_secrets().await;
-        if opened.as_ref().is_err_and(is_full) && is_in_background() && self.tasks.close_one() {
-            tokio::time::sleep(NOTICE_CLOSURE).await;
-            opened = self.dialer.open_with_secrets().await;
-        }
-
-        let ((client, messages), secrets) = opened?;
+        let ((client, messages), secrets) = self.dialer.open_with_secrets().await?;
         let task = self.tasks.spawn(messages);
         Ok(OwnClient { client: ClientWrapper::new(client, task), secrets, retirements })
     }
@@ -71,7 +63,7 @@ pub(crate) trait Kind: Manager + 'static {
 
     fn translate(error: Self::Error) -> Error;
 
-    fn dialer(&self) -> Option<&Dialer> {
+    fn as_own(&self) -> Option<&OwnManager> {
         None
     }
 
@@ -93,8 +85,8 @@ impl Kind for OwnManager {
         error
     }
 
-    fn dialer(&self) -> Option<&Dialer> {
-        Some(&self.dialer)
+    fn as_own(&self) -> Option<&OwnManager> {
+        Some(self)
     }
 
     async fn after_denial(&self, own: &OwnClient, error: Error) -> Error {
@@ -186,8 +178,12 @@ impl<M: Kind<Type: Sync>> Driver for NativePool<M> {
         drop(self.0.pool.retain(|_, metrics| metrics.last_used() < time));
     }
 
+    fn close_one(&self) -> bool {
+        self.0.pool.manager().as_own().is_some_and(|own| own.tasks.close_one())
+    }
+
     fn is_encrypted(&self) -> Option<bool> {
-        self.0.pool.manager().dialer().map(Dialer::is_encrypted)
+        self.0.pool.manager().as_own().map(|own| own.dialer.is_encrypted())
     }
 }
 

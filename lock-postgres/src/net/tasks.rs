@@ -8,13 +8,13 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
 
-use lock_core::__private::{is_in_background, locked, spawn};
+use lock_core::__private::{locked, spawn};
 use tokio::task::JoinHandle;
 
 use crate::net::dial::Messages;
 
-/// The connections that the application's runtimes drive. Aborting the task of a blocked runtime
-/// would not close its socket, so each task shares its connection with this list.
+/// The open connections, oldest first. Aborting the task of a blocked runtime would not close its
+/// socket, so each task shares its connection with this list.
 #[derive(Default)]
 pub(super) struct Tasks(Mutex<Vec<Weak<Mutex<Option<Messages>>>>>);
 
@@ -22,11 +22,10 @@ impl Tasks {
     /// Drives a connection on the current runtime.
     pub(super) fn spawn(&self, messages: Messages) -> JoinHandle<()> {
         let shared = Arc::new(Mutex::new(Some(messages)));
-        if !is_in_background() {
-            let mut all = locked(&self.0);
-            all.retain(|other| other.strong_count() > 0);
-            all.push(Arc::downgrade(&shared));
-        }
+        let mut all = locked(&self.0);
+        all.retain(|other| other.strong_count() > 0);
+        all.push(Arc::downgrade(&shared));
+        drop(all);
 
         spawn(poll_fn(move |context| match &mut *locked(&shared) {
             Some(messages) => {

@@ -1,5 +1,9 @@
 //! A server that accepts no further connection, with each kind of pool.
 
+use std::pin::pin;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
 use lock_core::LockClient;
 use lock_postgres::tokio_postgres::Config;
 use lock_postgres::{PostgresConfig, PostgresProvider, deadpool_postgres};
@@ -52,6 +56,36 @@ async fn blocked_runtime_gives_up_its_connection() {
     let store = PostgresProvider::connect(PostgresConfig::new(database.config())).await.unwrap();
     database.0.run(&format!("ALTER ROLE {} CONNECTION LIMIT 1", database.0.name)).await;
     assert_blocked_runtime_gives_up_its_connection(store).await;
+}
+
+/// The only connection goes to the background runtime, back to the application, and then to the
+/// background runtime again, although a request has it by then.
+///
+/// Covers G3.
+#[tokio::test]
+async fn only_connection_changes_hands_repeatedly() {
+    let database = Limited::create().await;
+    let store = PostgresProvider::connect(PostgresConfig::new(database.config())).await.unwrap();
+    database.0.run(&format!("ALTER ROLE {} CONNECTION LIMIT 1", database.0.name)).await;
+
+    let locks = LockClient::new(store);
+    let guard = locks.lock("k").renew_every(Duration::from_millis(500)).acquire().await.unwrap();
+    let block_until_renewed = || {
+        let before = guard.held_until();
+        while guard.is_held() && guard.held_until() == before {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    };
+    block_until_renewed();
+
+    let mut inspection = pin!(locks.inspect("k"));
+    for _ in 0..3 {
+        if inspection.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready() {
+            break;
+        }
+    }
+    block_until_renewed();
+    guard.release().await.expect("the lock was renewed during both blocks");
 }
 
 /// Covers G3.
