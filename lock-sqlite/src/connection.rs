@@ -8,13 +8,17 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use lock_core::__private::{is_in_background, locked};
+use lock_core::__private::locked;
+use lock_core::__transport::{Sessions, Split};
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::runtime::Handle;
 
 use crate::error::{is_busy, translate};
 use crate::file::{self, BUSY_TIMEOUT, Database};
+
+/// How long a turn lasts at most, since its task may be stuck behind a full blocking pool.
+const LONGEST_TURN: Duration = BUSY_TIMEOUT.saturating_mul(2);
 
 /// Every connection in this process, with its resolved path.
 static CONNECTIONS: Mutex<Vec<(PathBuf, Weak<Connection>)>> = Mutex::new(Vec::new());
@@ -27,8 +31,9 @@ pub(crate) struct Connection {
     /// The path with links resolved, which tells the connections to one file from the others.
     resolved: PathBuf,
     database: Mutex<Option<Database>>,
-    /// Taken before spawning a blocking task, so that a busy file ties up only one thread.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    /// Taken before spawning a blocking task, so that a busy file ties up only one thread. A fair
+    /// mutex would pass the turn to its next waiter even if nobody polls that any more.
+    turns: Split<Arc<Sessions>>,
 }
 
 impl Connection {
@@ -41,7 +46,7 @@ impl Connection {
             path: path.to_owned(),
             resolved: file::resolve(path),
             database: Mutex::default(),
-            turn: Arc::default(),
+            turns: Split::new(|| Sessions::new(1)),
         });
 
         let mut all = locked(&CONNECTIONS);
@@ -66,28 +71,13 @@ impl Connection {
         self: &Arc<Self>,
         work: impl FnOnce(&mut rusqlite::Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T> {
-        // The turn may have gone to a task of the runtime that is blocked.
-        if is_in_background() {
-            return self.run_unqueued(work).await;
-        }
-
         let this = Arc::clone(self);
-        let turn = Arc::clone(&self.turn).lock_owned().await;
+        let turn = self.turns.current().take(None, LONGEST_TURN).await;
         blocking(move || {
             let _turn = turn;
             this.run_blocking(work)
         })
         .await
-    }
-
-    /// Like [`run`](Self::run), but without taking a turn. A background task may belong to a
-    /// runtime that is no longer driven, and would then keep the turn from every other runtime.
-    pub(crate) async fn run_unqueued<T: Send + 'static>(
-        self: &Arc<Self>,
-        work: impl FnOnce(&mut rusqlite::Connection) -> rusqlite::Result<T> + Send + 'static,
-    ) -> Result<T> {
-        let this = Arc::clone(self);
-        blocking(move || this.run_blocking(work)).await
     }
 
     fn run_blocking<T>(

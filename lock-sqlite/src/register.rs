@@ -241,7 +241,7 @@ impl Sweep<i64> for File {
             Ok(Scanned { idle: idle.collect(), next, time })
         };
 
-        self.reader.run_unqueued(scan).await
+        self.reader.run(scan).await
     }
 
     async fn delete(&self, records: Vec<(String, i64)>) -> Result<()> {
@@ -252,11 +252,11 @@ impl Sweep<i64> for File {
             }
             transaction.commit()
         };
-        self.writer.run_unqueued(delete).await
+        self.writer.run(delete).await
     }
 
     async fn sample(&self) -> Result<Option<String>> {
-        self.reader.run_unqueued(|db| db.query_row(SAMPLE, [], |row| row.get(0)).optional()).await
+        self.reader.run(|db| db.query_row(SAMPLE, [], |row| row.get(0)).optional()).await
     }
 }
 
