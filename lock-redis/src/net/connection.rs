@@ -7,19 +7,18 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use lock_core::__private::spawn;
-use lock_core::__transport::{Health, Probes, Silence};
+use lock_core::__private::{is_in_background, spawn};
+use lock_core::__transport::{Health, Probes, Split};
 use lock_core::backend::Effect;
 use lock_core::{Error, Result};
 use redis::aio::{ConnectionLike as _, MultiplexedConnection};
 use redis::{ErrorKind, PushInfo, PushKind, RedisError, RedisResult, ServerErrorKind};
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 
 use super::checks::{ServerChecks, translate_info_error};
 use super::endpoint::{Dialed, Endpoint};
 use super::identity::{Database, Process};
 use super::listener::{Hook, Listener};
-use super::opening::Opening;
 use super::slot::{Opened, Peers, Slot, State};
 use crate::config::timeouts::Timeouts;
 use crate::connect_error::{has_hung_up, hung_up};
@@ -56,7 +55,8 @@ pub(crate) struct Settings {
 pub(crate) struct Connection {
     settings: Arc<Settings>,
     slot: Arc<Slot>,
-    opening: Opening,
+    /// Held while connecting, so that concurrent requests share one new connection.
+    opening: Split<Arc<Mutex<()>>>,
     probes: Arc<Probes>,
 }
 
@@ -68,7 +68,7 @@ impl Connection {
         Self {
             settings: Arc::new(settings),
             slot,
-            opening: Opening::default(),
+            opening: Split::default(),
             probes: Arc::default(),
         }
     }
@@ -150,7 +150,7 @@ impl Connection {
         request: impl AsyncFnOnce(&mut MultiplexedConnection, Option<&Arc<Process>>) -> RedisResult<T>,
     ) -> Result<T> {
         let (generation, mut opened) = match self.slot.opened() {
-            Some((generation, opened)) if opened.silence.health() == Health::Responsive => {
+            Some((generation, opened)) if opened.health() == Health::Responsive => {
                 (generation, opened)
             }
             _ => Box::pin(self.open_or_check()).await?,
@@ -185,15 +185,15 @@ impl Connection {
     /// Returns the connection to use when the current one is closed or suspect.
     async fn open_or_check(&self) -> Result<(u64, Opened)> {
         let (generation, opened) = self.open_if_closed().await?;
-        if opened.silence.health() == Health::Responsive {
+        if opened.health() == Health::Responsive {
             return Ok((generation, opened));
         }
-        self.check_suspect(generation, &opened.silence).await;
+        self.check_suspect(generation, &opened).await;
         self.open_if_closed().await
     }
 
     /// Replaces a suspect connection if a new one opens before it responds.
-    async fn check_suspect(&self, suspect: u64, silence: &Silence) {
+    async fn check_suspect(&self, suspect: u64, current: &Opened) {
         if self.settings.listener.is_some() {
             return;
         }
@@ -205,7 +205,7 @@ impl Connection {
             let opened = opened.filter(|_| slot.prefer(generation, suspect));
             opened.map(|opened| settings.install(&slot, generation, opened)).is_some()
         };
-        self.probes.run(|| silence.health(), probe).await;
+        self.probes.run(|| current.health(), probe).await;
     }
 
     /// Returns the current connection, or opens one. An error means that nothing was sent.
@@ -218,7 +218,7 @@ impl Connection {
         }
 
         // Another request may open the connection while this one waits for its turn.
-        let one_at_a_time = self.opening.mutex().lock_owned().await;
+        let one_at_a_time = Arc::clone(self.opening.current()).lock_owned().await;
         if let Some(state) = self.slot.opened() {
             return Ok(state);
         }
@@ -392,7 +392,15 @@ impl Settings {
 
         // A subscription stays until the requests have reached another server.
         let term = term.filter(|_| !listens);
-        Ok(Opened { connection, process, silence: Arc::default(), secrets, term })
+        let runs_in_background = is_in_background();
+        Ok(Opened {
+            connection,
+            process,
+            silence: Arc::default(),
+            secrets,
+            term,
+            runs_in_background,
+        })
     }
 }
 

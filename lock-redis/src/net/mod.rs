@@ -17,7 +17,6 @@ pub(crate) mod links;
 pub(crate) mod listener;
 #[cfg(feature = "cluster")]
 mod node;
-mod opening;
 pub(crate) mod scan;
 #[cfg(feature = "sentinel")]
 pub(crate) mod sentinel;

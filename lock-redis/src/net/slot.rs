@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Instant;
 
-use lock_core::__private::locked;
+use lock_core::__private::{is_in_background, locked};
 use lock_core::__transport::{Health, Silence};
 use lock_core::connection::Secrets;
 use redis::aio::{ConnectionLike as _, MultiplexedConnection};
@@ -50,9 +50,19 @@ pub(super) struct Opened {
     pub(super) silence: Arc<Silence>,
     pub(super) secrets: Option<Arc<Secrets>>,
     pub(super) term: Option<Term>,
+    /// Whether the driver's task is on the background runtime.
+    pub(super) runs_in_background: bool,
 }
 
 impl Opened {
+    /// Returns how the connection is responding. The background runtime sends requests only if the
+    /// application's cannot, so it suspects every connection that depends on that one.
+    pub(super) fn health(&self) -> Health {
+        let health = self.silence.health();
+        let is_stranded = !self.runs_in_background && is_in_background();
+        if is_stranded { health.max(Health::Suspect) } else { health }
+    }
+
     /// Returns whether the server may no longer be the master.
     pub(super) fn is_outdated(&self) -> bool {
         self.term.as_ref().is_some_and(Term::has_ended)
@@ -124,7 +134,10 @@ impl Slot {
         let is_better = state.generation == suspect && state.health() != Health::Responsive;
         if is_better {
             state.generation = probe;
-            state.found_silent.get_or_insert_with(Instant::now);
+            // A connection that is only on the wrong runtime says nothing about its peers.
+            if state.opened.as_ref().is_none_or(|old| old.silence.health() != Health::Responsive) {
+                state.found_silent.get_or_insert_with(Instant::now);
+            }
         }
         is_better
     }
@@ -149,7 +162,7 @@ impl State {
     }
 
     pub(super) fn health(&self) -> Health {
-        self.opened.as_ref().map_or(Health::Silent, |opened| opened.silence.health())
+        self.opened.as_ref().map_or(Health::Silent, Opened::health)
     }
 
     pub(super) fn discard_as_silent(&mut self) {

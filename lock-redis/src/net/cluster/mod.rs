@@ -8,7 +8,8 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use lock_core::__private::{locked, spawn_on};
+use lock_core::__private::{is_in_background, locked, spawn_on};
+use lock_core::__transport::Split;
 use lock_core::backend::{Effect, explain_tls};
 use lock_core::connection::Secrets;
 use lock_core::{Error, ErrorKind, LockClient, Result};
@@ -23,7 +24,6 @@ pub(crate) use self::masters::{infos, request_infos};
 use super::call::Call;
 use super::listener::{Hook, Listener};
 use super::node::{ClusterConnection, failures};
-use super::opening::Opening;
 use super::shards::Shards;
 use crate::config::driver::Connector;
 use crate::config::timeouts::Timeouts;
@@ -61,7 +61,7 @@ struct Inner {
     current: Mutex<Current>,
     /// Held while reconnecting, so that a silent node triggers one reconnect rather than one per
     /// request.
-    opening: Opening,
+    opening: Split<Arc<tokio::sync::Mutex<()>>>,
     /// Notified after each attempt to replace a driver that cannot log in.
     tried_login: Notify,
 }
@@ -75,9 +75,29 @@ struct Current {
     generation: u64,
     /// The shards that the driver cannot log in to. Requests for the others still go through.
     locked_out: HashSet<u64>,
+    /// Whether the driver's task is on the background runtime.
+    runs_in_background: bool,
 }
 
 impl Current {
+    /// Must be called on the runtime that has opened the connection.
+    fn new(
+        connection: ClusterConnection,
+        secrets: Secrets,
+        shards: Shards,
+        generation: u64,
+    ) -> Self {
+        let runs_in_background = is_in_background();
+        Self {
+            connection,
+            secrets,
+            shards,
+            generation,
+            locked_out: HashSet::new(),
+            runs_in_background,
+        }
+    }
+
     fn is_locked_out(&self, slot: u16) -> bool {
         !self.locked_out.is_empty() && self.locked_out.contains(&self.shards.id(slot))
     }
@@ -106,14 +126,8 @@ impl Nodes {
             connector: Arc::clone(connector),
             replaced: Arc::clone(replaced),
             listener,
-            current: Mutex::new(Current {
-                connection,
-                secrets,
-                shards: shards.unwrap_or_default(),
-                generation: 0,
-                locked_out: HashSet::new(),
-            }),
-            opening: Opening::default(),
+            current: Mutex::new(Current::new(connection, secrets, shards.unwrap_or_default(), 0)),
+            opening: Split::default(),
             tried_login: Notify::new(),
         })))
     }
@@ -166,6 +180,16 @@ impl Nodes {
         })
     }
 
+    /// Replaces a driver that needs the application's runtime, which is evidently not serving
+    /// requests. If that takes too long, the caller tries the old driver.
+    async fn move_to_background(&self) {
+        let began = Instant::now();
+        while !locked(&self.0.current).runs_in_background && began.elapsed() < RECONNECT_PAUSE {
+            self.reconnect(Replace::ToChangeRuntime);
+            sleep(CHECK_EVERY).await;
+        }
+    }
+
     /// Waits while the slot's master is silent, or any master if there is no slot.
     async fn wait_for_master(&self, slot: Option<u16>) -> Result<()> {
         let mut began = None;
@@ -195,6 +219,10 @@ impl Nodes {
         key: &str,
         request: impl AsyncFnOnce(&mut ClusterConnection) -> RedisResult<T>,
     ) -> Result<T> {
+        if is_in_background() {
+            Box::pin(self.move_to_background()).await;
+        }
+
         let slot = slot(key);
         let locked_out = {
             let current = locked(&self.0.current);
@@ -284,7 +312,7 @@ impl Nodes {
     /// Replaces the connections of `generation`, and fails only if the login is rejected. In that
     /// case, requests for the slot's shard come here before they are sent.
     async fn log_in(&self, slot: u16, generation: u64) -> Result<()> {
-        let _one_at_a_time = self.0.opening.mutex().lock_owned().await;
+        let _one_at_a_time = self.0.opening.current().lock().await;
         if locked(&self.0.current).generation != generation {
             // The driver may have been replaced in the background, which wakes no request.
             self.0.tried_login.notify_waiters();
@@ -337,7 +365,9 @@ impl Nodes {
 
     fn reconnect(&self, when: Replace) {
         let Ok(runtime) = Handle::try_current() else { return };
-        let Ok(one_at_a_time) = self.0.opening.mutex().try_lock_owned() else { return };
+        let Ok(one_at_a_time) = Arc::clone(self.0.opening.current()).try_lock_owned() else {
+            return;
+        };
         let shared = Arc::clone(&self.0);
         spawn_on(&runtime, async move {
             let _until_done = one_at_a_time;
@@ -354,6 +384,8 @@ impl Nodes {
 enum Replace {
     Always,
     IfBetter,
+    /// Always, but the waiters are interrupted only if the new connections are better.
+    ToChangeRuntime,
 }
 
 impl Inner {
@@ -362,19 +394,18 @@ impl Inner {
         let (mut connection, secrets) = open(&self.connector, self.listener.as_ref()).await?;
         let shards = Shards::discover(&mut connection).await;
 
-        {
-            let mut current = locked(&self.current);
-            if when == Replace::IfBetter
-                && !shards.as_ref().is_some_and(|new| current.shards.is_improved_by(new))
-            {
-                return Ok(false);
-            }
-            let shards = shards.unwrap_or_default();
-            let generation = current.generation + 1;
-            *current =
-                Current { connection, secrets, shards, generation, locked_out: HashSet::new() };
+        let mut current = locked(&self.current);
+        let is_better = shards.as_ref().is_some_and(|new| current.shards.is_improved_by(new));
+        if when == Replace::IfBetter && !is_better {
+            return Ok(false);
         }
-        (self.replaced)();
+        let generation = current.generation + 1;
+        *current = Current::new(connection, secrets, shards.unwrap_or_default(), generation);
+        drop(current);
+
+        if is_better || when == Replace::Always {
+            (self.replaced)();
+        }
         Ok(true)
     }
 }
