@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use lock_core::__private::locked;
 use lock_core::__transport::{
-    Health, NOTICE_CLOSURE, Probes, SessionSlot, Sessions, Silence, is_queueing, lasting,
+    Health, NOTICE_CLOSURE, Probes, SessionSlot, Sessions, Silence, Split, is_queueing, lasting,
     open_patiently, renewing_since,
 };
 use lock_core::backend::Effect;
@@ -64,7 +64,7 @@ pub(crate) struct Connections {
     dialer: OnceLock<Dialer>,
     /// Whether the pool may have replaced its TCP connections with a local socket.
     pool_prefers_socket: OnceLock<bool>,
-    sessions: Arc<Sessions>,
+    sessions: Split<Arc<Sessions>>,
     dedicated_in_use: AtomicUsize,
     renewals: Renewals<Checkout>,
     waiters: Arc<Waiters>,
@@ -99,7 +99,7 @@ impl Connections {
             config: config.clone(),
             dialer: dialer.map_or_else(OnceLock::new, OnceLock::from),
             pool_prefers_socket: OnceLock::new(),
-            sessions: Sessions::new(config.connections),
+            sessions: Split::new(|| Sessions::new(config.connections)),
             dedicated_in_use: AtomicUsize::new(0),
             renewals: Renewals::new(),
             waiters: Arc::default(),
@@ -184,7 +184,7 @@ impl Connections {
     }
 
     async fn find_or_open(self: &Arc<Self>, row: Option<&str>) -> Result<Checkout> {
-        let busy = self.sessions.take(row, SERVER_TIMEOUT).await;
+        let busy = self.sessions.current().take(row, SERVER_TIMEOUT).await;
         if self.silence.health() != Health::Responsive {
             Box::pin(self.probes.run(|| self.silence.health(), || Arc::clone(self).probe())).await;
         }
@@ -215,8 +215,8 @@ impl Connections {
     async fn next_idle(self: &Arc<Self>, row: Option<&str>) -> Checkout {
         loop {
             // A connection that returns just before this wait begins does not end it.
-            let _ = timeout(IDLE_POLL, self.sessions.freed()).await;
-            if let Some(busy) = self.sessions.try_take(row, SERVER_TIMEOUT)
+            let _ = timeout(IDLE_POLL, self.sessions.current().freed()).await;
+            if let Some(busy) = self.sessions.current().try_take(row, SERVER_TIMEOUT)
                 && let Some(session) = self.take_idle()
             {
                 return Checkout::new(self, session, busy, Age::Reused);
@@ -227,7 +227,7 @@ impl Connections {
     /// Replaces the idle connections if a new one opens before any of the others responds.
     async fn probe(self: Arc<Self>) -> bool {
         let (Some(dialer), Some(busy)) =
-            (self.dialer.get(), self.sessions.try_take(None, SERVER_TIMEOUT))
+            (self.dialer.get(), self.sessions.current().try_take(None, SERVER_TIMEOUT))
         else {
             return false;
         };
@@ -272,7 +272,7 @@ impl Connections {
             return Some(state.idle.remove(index).1);
         }
         // Make room for a new connection among those that belong to other runtimes.
-        if state.idle.len() > self.sessions.available() {
+        if state.idle.len() > self.sessions.current().available() {
             state.idle.remove(0).1.close();
         }
         None

@@ -170,7 +170,8 @@ impl RenewBatch for Store {
             renewals.push(async move {
                 let (entry, ttl) = holder?;
                 let must_move = !kept.contains(&entry.lease);
-                let _slot = if must_move { self.move_slots.acquire().await.ok() } else { None };
+                let slots = self.move_slots.current();
+                let _slot = if must_move { slots.acquire().await.ok() } else { None };
                 // The client renews an unconfirmed claim individually, which reveals the error.
                 self.move_unless_kept(entry, ttl, kept).await.ok()?
             });

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Instant, SystemTime};
 
+use lock_core::__transport::Split;
 use lock_core::backend::{Effect, Ttl};
 use lock_core::{Error, ErrorKind, Result};
 use tokio::sync::Semaphore;
@@ -31,7 +32,7 @@ pub(crate) struct Store {
     pub(super) moves: Moves,
     /// Limits the moves of batches. After a leader change, thousands would otherwise run at once,
     /// and time out with their leases granted but their keys not yet written.
-    pub(super) move_slots: Semaphore,
+    pub(super) move_slots: Split<Semaphore>,
     /// The lease that new tombstones share, and when it was requested.
     pub(super) tombstone_lease: Mutex<Option<(i64, Instant)>>,
     /// The base of fencing tokens as last read, or zero. Every grant verifies it.
@@ -48,7 +49,7 @@ impl Store {
             busy: BusyLocks::new(),
             strays: Strays::default(),
             moves: Moves::default(),
-            move_slots: Semaphore::new(config.max_requests),
+            move_slots: Split::new(|| Semaphore::new(config.max_requests)),
             tombstone_lease: Mutex::default(),
             base: AtomicU64::new(0),
         })
