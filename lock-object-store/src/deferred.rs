@@ -4,6 +4,7 @@
 //! a server that nobody has probed.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use lock_core::__transport::delayed_by;
 use lock_core::backend::Effect;
@@ -16,32 +17,33 @@ use crate::probe::Purpose;
 use crate::verdict::{Verdicts, judge};
 
 #[derive(Default)]
-pub(crate) struct DeferredProbe(Mutex<State>);
-
-#[derive(Default)]
-struct State {
-    has_passed: bool,
+pub(crate) struct DeferredProbe {
+    /// Outside the mutex, which may have passed to a request that nobody polls.
+    has_passed: AtomicBool,
     /// Has at most one task, since a probe can take longer than the request that starts it.
-    running: JoinSet<Result<()>>,
+    running: Mutex<JoinSet<Result<()>>>,
 }
 
 impl DeferredProbe {
     /// Returns once the bucket's endpoint has passed.
     pub(crate) async fn pass(&self, bucket: &Arc<Bucket>) -> Result<()> {
+        if self.has_passed.load(Ordering::Relaxed) {
+            return Ok(());
+        }
         let reason = "the test of the server's conditional writes";
         let result = delayed_by(reason, self.run_or_join(bucket)).await;
         result.map_err(|error| error.with_effect(Effect::NotApplied))
     }
 
     async fn run_or_join(&self, bucket: &Arc<Bucket>) -> Result<()> {
-        let mut state = self.0.lock().await;
-        if state.has_passed {
+        let mut running = self.running.lock().await;
+        if self.has_passed.load(Ordering::Relaxed) {
             return Ok(());
         }
 
-        if state.running.is_empty() {
+        if running.is_empty() {
             let bucket = Arc::clone(bucket);
-            state.running.spawn(async move {
+            running.spawn(async move {
                 match Verdicts::read(&bucket).await?.apply(&bucket)? {
                     true => Ok(()),
                     false => judge(&bucket, Purpose::FirstUse).await.map(drop),
@@ -49,10 +51,10 @@ impl DeferredProbe {
             });
         }
 
-        let Some(Ok(result)) = state.running.join_next().await else {
+        let Some(Ok(result)) = running.join_next().await else {
             return Err(Error::new(ErrorKind::Unavailable, "the test of the server was cancelled"));
         };
-        state.has_passed = result.is_ok();
+        self.has_passed.store(result.is_ok(), Ordering::Relaxed);
         result
     }
 }

@@ -1,6 +1,7 @@
 //! Servers that do not enforce conditions, and the memory of those that do.
 
 use std::collections::HashSet;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -253,4 +254,29 @@ async fn a_user_who_may_only_read_can_look_and_is_probed_before_a_write() {
     let error = locks.lock("k").acquire().await.unwrap_err();
     assert!(error.to_string().contains("not safe for locks"), "{error}");
     assert!(place.get("locks/k").is_none());
+}
+
+/// Covers G3.
+#[tokio::test]
+async fn an_unpolled_request_that_waited_for_a_late_probe_delays_no_write() {
+    let place = Place::unprobed(Service::S3);
+    place.answer("PUT", u32::MAX, |_| Some(refusal(403, "AccessDenied")));
+    let locks = place.client().await;
+    let (sender, mut requests) = tokio::sync::mpsc::unbounded_channel();
+    place.relay.script(move |request| {
+        let response = forward(request);
+        let _ = sender.send(request.clone());
+        Some(response)
+    });
+
+    let mut first = pin!(locks.lock("first").acquire());
+    let mut second = pin!(locks.lock("second").acquire());
+    tokio::select! {
+        _ = &mut first => unreachable!("the probe comes first"),
+        () = async { while !requests.recv().await.unwrap().is("PUT") {} } => {}
+    }
+    // The first request keeps its turn meanwhile, so the second one lines up behind it.
+    drop(tokio::time::timeout(Duration::from_millis(300), &mut second).await);
+
+    first.await.unwrap().renew().await.unwrap();
 }
