@@ -98,7 +98,7 @@ pub(super) fn renewals_continue_among_blocked_requests(store: &Store) -> Verdict
         });
 
         let when = format!("while its runtime was blocked among {mode} requests");
-        store.background.block_on(held.renewals(store.scaled(20), &when))?;
+        store.background.block_on(held.renewals(1 + store.scaled(20), &when))?;
     }
     Ok(())
 }
@@ -130,7 +130,7 @@ pub(super) fn renewals_continue_among_unpolled_requests(store: &Store) -> Verdic
         drop(few);
 
         let _many = until_first_result(CROWD).await;
-        held.renewals(store.scaled(6), "among requests that were not being polled").await
+        held.renewals(1 + store.scaled(5), "among requests that were not being polled").await
     })
 }
 
