@@ -6,6 +6,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use lock_core::__client::jitter;
 use lock_core::__private::locked;
 use lock_core::observe::{RecipeEvent, Role};
@@ -182,6 +183,7 @@ impl Candidate {
     /// | event | effect |
     /// |---|---|
     /// | the work returns | the leader waits for its [tasks](Lease::spawn) and steps down, and this returns the work's result |
+    /// | the work returns `Err` or panics | the term [is over](Term::is_over), which tells those tasks to end |
     /// | the candidate is [stopped](Self::stop_token) | the work gets its grace period, and the leader steps down; returns `Ok` unless the work failed |
     /// | the lease is lost | the work is dropped at its next await point, before another candidate can lead, and this one campaigns again |
     /// | the store is unavailable | the candidate keeps trying |
@@ -236,8 +238,10 @@ impl Candidate {
             let name = &candidate.view.key;
             let work = &work;
             // This logs within the term, because `run` discards the output if the lease was lost.
-            let logged = |term| async move {
+            let logged = |term: Term| async move {
+                let stop = term.stop.clone();
                 work.call(term).await.inspect_err(|error| {
+                    stop.cancel();
                     let error = format!("{error:#}");
                     tracing::error!(%name, ?error, "the leader's work failed");
                 })
@@ -252,7 +256,8 @@ impl Candidate {
     /// did not finish within its grace period.
     ///
     /// **Use `lead` if the work returns a `Result`.** Here, its error ends up inside the `Option`,
-    /// where `run(work).await?;` discards it without a warning.
+    /// where `run(work).await?;` discards it without a warning. Nor does it end the
+    /// [term](Term::is_over) for the work's tasks.
     ///
     /// # Errors
     ///
@@ -284,7 +289,11 @@ impl Candidate {
             let turn = self.lock.clone().run(|lease| {
                 role.set(Role::Leader);
                 self.view.change(Leadership::Leading(lease.clone()));
-                work(Term { lease, stop: self.stop.clone() })
+
+                // The tasks of work that panics or is dropped must stop, since they keep the lock.
+                let stop = self.stop.child_token();
+                let unless_returned = stop.clone().drop_guard();
+                work(Term { lease, stop }).inspect(|_| drop(unless_returned.disarm()))
             });
 
             // A guard, in case this future is dropped or the work panics.
@@ -387,6 +396,7 @@ fn is_transient(error: &Error) -> bool {
 #[derive(Clone, Debug)]
 pub struct Term {
     lease: Lease,
+    /// Cancelled when the candidate is stopped, or this term's work fails.
     stop: CancellationToken,
 }
 
@@ -399,11 +409,15 @@ impl Term {
     }
 
     /// Returns whether the work should stop, because the lease was lost or the candidate stopped.
+    ///
+    /// It also becomes `true` once the work has panicked, been dropped or returned `Err` to
+    /// [`lead`](Candidate::lead), so that its [tasks](Lease::spawn) can end. The lock is kept until
+    /// they have.
     pub fn is_over(&self) -> bool {
         self.stop.is_cancelled() || !self.lease.is_held()
     }
 
-    /// Waits until the work should stop.
+    /// Waits until the term [is over](Self::is_over).
     ///
     /// # Cancel safety
     ///

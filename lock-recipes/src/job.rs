@@ -12,7 +12,7 @@ use std::slice;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use lock_core::__client::{jitter, run_work};
+use lock_core::__client::{as_work, check_seen_loss, has_task_panicked, jitter, run_work};
 use lock_core::clock::Moment;
 use lock_core::observe::{RecipeEvent, RunOutcome};
 use lock_core::{Acquire, CancellationToken, Error, ErrorKind, Lease, LockClient, LockKey, Result};
@@ -78,6 +78,8 @@ pub struct Job {
     pub(crate) pause: Option<Acquire>,
     pub(crate) name: LockKey,
     pub(crate) remember: Duration,
+    /// How long [`Occurrence::named`] is remembered, which is no less than `remember`.
+    remember_named: Duration,
     wait: Duration,
     pub(crate) at_least: Duration,
     at_most: Option<Duration>,
@@ -90,9 +92,9 @@ pub struct Job {
 
 /// Why a job's work did not complete.
 pub(crate) enum Interruption {
-    /// It has exceeded `at_most`.
-    TooLong(Error),
-    /// The lock was lost before the work's tasks had ended.
+    /// It has exceeded `at_most`, or has left a task that then panicked.
+    Failed(Error),
+    /// The lock was lost before the work's tasks had ended, or the work has seen that it was lost.
     Lost(Error),
     Panic(Box<dyn Any + Send>),
 }
@@ -143,12 +145,18 @@ impl Job {
     /// Each call makes at most one attempt, so failing work runs once on every replica. Use
     /// [`serve`](Self::serve) to limit the attempts.
     ///
+    /// **Work that stops early must return `Err`**, because `Ok` is recorded as a success. The only
+    /// exception is work that has found the lock lost through [`Lease::lost`], [`Lease::is_held`]
+    /// or [`Lease::check`], either itself or in a task from [`Lease::spawn`]. Its run counts as
+    /// interrupted, so check the lease before each step rather than after the last one.
+    ///
     /// # Errors
     ///
     /// Fails with [`ErrorKind::Invalid`] if the occurrence's name is empty. Otherwise, this returns
     /// the work's error, or any error from [`Acquire::run`]. A run that exceeds
-    /// [`at_most`](JobBuilder::at_most) fails with [`ErrorKind::Lost`]. A login that is rejected
-    /// while this call waits is retried for five minutes.
+    /// [`at_most`](JobBuilder::at_most) fails with [`ErrorKind::Lost`], as does one whose task
+    /// from [`Lease::spawn`] panics after the work has returned. A login that is rejected while
+    /// this call waits is retried for five minutes.
     ///
     /// Also fails if the work succeeded but could not be recorded, or outlived the lock. Use
     /// [`run_detailed`](Self::run_detailed) to get its output in those cases.
@@ -356,12 +364,16 @@ impl Job {
 
         let (ended, outcome) = match output {
             Ok(Ok(output)) => {
-                let marker = occurrence.map(|one| self.marker(one, one.time_left().max(owed_for)));
+                let marker = occurrence.map(|one| {
+                    let marker = self.marker(one, one.time_left().max(owed_for));
+                    let at_least = if one.is_named() { self.remember_named } else { self.remember };
+                    Marker { ttl: marker.ttl.max(at_least), ..marker }
+                });
                 call.success.record(output, lease.clone(), marker).await;
                 (Ok(Ok(None)), RunOutcome::Succeeded)
             }
             Ok(Err(error)) => (Ok(Err(error)), RunOutcome::Failed),
-            Err(Interruption::TooLong(error)) => (Ok(Err(error.into())), RunOutcome::Failed),
+            Err(Interruption::Failed(error)) => (Ok(Err(error.into())), RunOutcome::Failed),
             Err(Interruption::Lost(error)) => {
                 call.took = None;
                 return Err(error.into());
@@ -400,7 +412,7 @@ impl Job {
 
     /// Runs the work until it and its tasks have ended, or it panics or exceeds `at_most`. Tasks
     /// that are left keep the lock for the rest of that time.
-    pub(crate) async fn supervise<F: Future>(
+    pub(crate) async fn supervise<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         lease: &Lease,
         work: impl FnOnce() -> F,
@@ -408,18 +420,26 @@ impl Job {
         let clock = self.locks.clock();
         let limit = self.at_most.unwrap_or(Duration::MAX);
         let until = clock.now().after(limit);
-        let work = run_work(slice::from_ref(lease), until, work);
+        let work = as_work(lease, run_work(slice::from_ref(lease), until, work));
 
-        tokio::select! {
-                    biased;
-                    output = AssertUnwindSafe(work).catch_unwind() => {
-         output.map_err(Interruption::Panic)?.map_err(Interruption::Lost)
+        let ended = tokio::select! {
+            biased;
+            ended = AssertUnwindSafe(work).catch_unwind() => ended,
+            () = clock.sleep_until(until), if self.at_most.is_some() => {
+                let message = format!("the run was stopped, because it took longer than {limit:?}");
+                return Err(Interruption::Failed(Error::new(ErrorKind::Lost, message)));
+            }
+        };
+
+        let output = ended.map_err(Interruption::Panic)?.map_err(Interruption::Lost)?;
+        if output.is_ok() {
+            check_seen_loss(lease).map_err(Interruption::Lost)?;
+            if has_task_panicked(lease) {
+                let message = "the run is incomplete, because a task from `Lease::spawn` panicked";
+                return Err(Interruption::Failed(Error::new(ErrorKind::Lost, message)));
+            }
         }
-                    () = clock.sleep_until(until), if self.at_most.is_some() => {
-                        let message = format!("the run was stopped, because it took longer than {limit:?}");
-                        Err(Interruption::TooLong(Error::new(ErrorKind::Lost, message)))
-                    }
-                }
+        Ok(output)
     }
 }
 

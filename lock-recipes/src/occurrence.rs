@@ -19,6 +19,8 @@ use std::time::{Duration, SystemTime};
 #[derive(Clone, Debug)]
 pub struct Occurrence {
     name: String,
+    /// The application chose the name. This does not affect equality.
+    is_named: bool,
     /// Known only for the occurrences that this crate computes. It does not affect equality.
     period: Option<Period>,
 }
@@ -38,7 +40,7 @@ impl Occurrence {
     pub fn at(scheduled: SystemTime) -> Self {
         /// The end of the year 9999, which is the limit of RFC 3339.
         const END: Duration = Duration::from_secs(253_402_300_800);
-        Self::named(match scheduled.duration_since(SystemTime::UNIX_EPOCH) {
+        Self::scheduled(match scheduled.duration_since(SystemTime::UNIX_EPOCH) {
             Ok(since) if since < END => humantime::format_rfc3339(scheduled).to_string(),
             Ok(since) => format!("{since:?} after 1970"),
             Err(before) => format!("{:?} before 1970", before.duration()),
@@ -74,8 +76,20 @@ impl Occurrence {
 
     /// Uses a name that the scheduler assigned to the run, such as the name of the Job that a
     /// Kubernetes `CronJob` created. [`Job::run`](crate::Job::run) rejects an empty name.
+    ///
+    /// A success is [remembered](crate::JobBuilder::remember) for 32 days by default. **A name that
+    /// recurs within that time, such as a weekday's, is skipped**, so include the date.
     pub fn named(name: impl Into<String>) -> Self {
-        Self { name: name.into(), period: None }
+        Self { name: name.into(), is_named: true, period: None }
+    }
+
+    /// Uses a name that this crate has derived from a time.
+    pub(crate) fn scheduled(name: String) -> Self {
+        Self { name, is_named: false, period: None }
+    }
+
+    pub(crate) fn is_named(&self) -> bool {
+        self.is_named
     }
 
     fn containing(clock: WallClock, period: Duration) -> Self {

@@ -87,7 +87,9 @@ impl Once {
 
     /// Runs the work for this key, unless it has already succeeded or is running elsewhere.
     ///
-    /// If the work returns an error, nothing is recorded and the next call runs it again.
+    /// If the work returns an error, nothing is recorded and the next call runs it again. Every
+    /// `Ok` is recorded, even if the work has seen that the lock is lost, so **work that stops
+    /// early must return `Err`**.
     ///
     /// # Errors
     ///

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind, Result};
-use crate::holding::{Hold, HoldingTask};
+use crate::holding::{Hold, HoldingTask, witness};
 use crate::loss::{AtRisk, Loss};
 use crate::observe::HoldOutcome;
 use crate::value::{FencingToken, LockKey, Metadata, OwnerFingerprint, OwnerToken};
@@ -141,7 +141,11 @@ impl Lease {
     /// # }
     /// ```
     pub fn is_held(&self) -> bool {
-        !self.hold.left().is_zero()
+        let is_held = !self.hold.left().is_zero();
+        if !is_held {
+            witness::note_loss(&self.hold);
+        }
+        is_held
     }
 
     /// Checks that the lock is guaranteed to be held for at least another `min_left` (guarantee
@@ -169,6 +173,16 @@ impl Lease {
     /// # }
     /// ```
     pub fn check(&self, min_left: Duration) -> Result<()> {
+        self.require(min_left).inspect_err(|_| {
+            // A lease that merely has too little time left is not lost.
+            if self.hold.left().is_zero() {
+                witness::note_loss(&self.hold);
+            }
+        })
+    }
+
+    /// Like [`check`](Self::check), for our own calls, which do not count as the work's.
+    pub(super) fn require(&self, min_left: Duration) -> Result<()> {
         let left = self.hold.left();
         if left.is_zero() || left < min_left {
             return Err(self.lost_error());
@@ -192,7 +206,7 @@ impl Lease {
     ///
     /// Each renewal updates it. Returns `None` once [`is_held`](Self::is_held) is `false`.
     pub fn held_until(&self) -> Option<Moment> {
-        self.is_held().then(|| self.hold.deadline())
+        (!self.hold.left().is_zero()).then(|| self.hold.deadline())
     }
 
     /// Returns the time, on the client's clock, at which the lock was acquired.
@@ -307,7 +321,10 @@ impl Lease {
     /// ```
     pub async fn lost(&self) -> Option<Loss> {
         match self.hold.wait_for_end().await {
-            HoldOutcome::Lost(loss) => Some(loss),
+            HoldOutcome::Lost(loss) => {
+                witness::note_loss(&self.hold);
+                Some(loss)
+            }
             HoldOutcome::GivenBack | HoldOutcome::Detached | HoldOutcome::Forgotten => None,
         }
     }
@@ -383,7 +400,8 @@ impl Lease {
     /// * If the work of [`run`](crate::Acquire::run) or of a recipe returns, even with an error,
     ///   the call waits for the task. A loss, a time limit or the end of the grace period cuts that
     ///   wait short, with the same result as if the work itself had still been running. The task's
-    ///   output is ignored, so await the handle if it can fail.
+    ///   output is ignored, so await the handle if it can fail. A panic during that wait is ignored
+    ///   too, except that it fails the run of a job.
     /// * If that work is dropped or panics, or the guard is dropped, the lock is released in the
     ///   background after the task. [`drain`](crate::LockClient::drain) waits for both.
     ///
@@ -451,10 +469,10 @@ impl Lease {
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         let holding = HoldingTask::new(&self.hold);
-        tokio::spawn(async move {
+        tokio::spawn(witness::enlist(&self.hold, async move {
             let _holding = holding;
             task.await
-        })
+        }))
     }
 }
 

@@ -11,7 +11,7 @@ use super::guard::LockGuard;
 use super::lease::Lease;
 use crate::clock::Moment;
 use crate::error::Result;
-use crate::holding::tasks;
+use crate::holding::{tasks, witness};
 
 /// Runs work under these leases and waits for its tasks, or records that it was interrupted.
 ///
@@ -38,6 +38,25 @@ pub async fn run_work<F: Future>(
     unfinished.limit_renewals(Moment::NEVER);
     unfinished.leases = &[];
     Ok(output)
+}
+
+/// Marks a future as the work under this lease, for [`check_seen_loss`].
+pub fn as_work<F: Future>(lease: &Lease, work: F) -> impl Future<Output = F::Output> + use<F> {
+    witness::enlist(&lease.hold, work)
+}
+
+/// Checks whether work that was [marked](as_work) may have stopped early because of a loss.
+///
+/// # Errors
+///
+/// Fails if the work or one of its tasks has found the lock lost.
+pub fn check_seen_loss(lease: &Lease) -> Result<()> {
+    if witness::has_seen_loss(&lease.hold) { Err(lease.lost_error()) } else { Ok(()) }
+}
+
+/// Returns whether a task has panicked while [`run_work`] waited for it.
+pub fn has_task_panicked(lease: &Lease) -> bool {
+    tasks::has_panicked(&lease.hold)
 }
 
 /// Makes a lock count as lost instead of being renewed after this time, even if its holder's

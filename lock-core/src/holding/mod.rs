@@ -25,6 +25,7 @@ mod state;
 pub(crate) mod takeover;
 pub(crate) mod tasks;
 mod validity;
+pub(crate) mod witness;
 
 pub(crate) use hold::{Hold, Obtained};
 pub(crate) use renewal::{RenewalQueues, keep_alive, renew_for_caller};

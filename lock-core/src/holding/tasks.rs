@@ -13,6 +13,10 @@ use crate::observe::HoldOutcome;
 #[derive(Debug, Default)]
 pub(super) struct Tasks {
     running: usize,
+    /// The work has returned, and its caller waits for the tasks.
+    are_awaited: bool,
+    /// A task has panicked since then. An earlier panic was for the work to handle.
+    has_panicked: bool,
     /// The work is running, and the lock is not renewed after this time.
     renew_until: Option<Moment>,
     /// The work was interrupted, and its tasks may keep the lock until this time.
@@ -39,6 +43,7 @@ impl Drop for HoldingTask {
         let mut state = self.0.state();
         let tasks = &mut state.cold.get_or_insert_default().tasks;
         tasks.running -= 1;
+        tasks.has_panicked |= tasks.are_awaited && std::thread::panicking();
         if tasks.running > 0 {
             return;
         }
@@ -84,6 +89,7 @@ pub(crate) fn must_wait(hold: &Hold) -> bool {
 pub(crate) async fn wait(hold: &Hold) -> Result<()> {
     let warn_at = hold.now().after(hold.ttl().as_duration());
     if let Some(cold) = hold.state().cold.as_mut().filter(|cold| cold.tasks.running > 0) {
+        cold.tasks.are_awaited = true;
         cold.tasks.warn_at = Some(warn_at);
     }
 
@@ -96,6 +102,11 @@ pub(crate) async fn wait(hold: &Hold) -> Result<()> {
     // A task may have ended early because it found the lock lost.
     hold.stop_if_due();
     if hold.over().is_some() { Err(hold.lost_error()) } else { Ok(()) }
+}
+
+/// Returns whether a task has panicked during the [`wait`] for it.
+pub(crate) fn has_panicked(hold: &Hold) -> bool {
+    hold.state().cold.as_ref().is_some_and(|cold| cold.tasks.has_panicked)
 }
 
 /// Leaves the release to the last [`HoldingTask`], and returns `false` if there is none. The

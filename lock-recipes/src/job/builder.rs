@@ -16,6 +16,9 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The default for `remember`, which covers a local day that daylight saving time has lengthened.
 const LONG_DAY: Duration = Duration::from_secs(26 * 60 * 60);
 
+/// The default for `remember` if an occurrence has a name, which may be that of a month.
+const LONG_MONTH: Duration = Duration::from_secs(32 * 24 * 60 * 60);
+
 /// A builder for a [`Job`].
 ///
 /// Some options depend on how the job is run, and are ignored otherwise:
@@ -91,8 +94,9 @@ impl JobBuilder {
         }
     }
 
-    /// Sets how long the store remembers that an occurrence succeeded. The default is 26 hours, or
-    /// a day if the store supports no more.
+    /// Sets how long the store remembers that an occurrence succeeded. The default is 26 hours, and
+    /// 32 days for a [named](crate::Occurrence::named) occurrence. If the store supports less, the
+    /// default is the store's limit, which must be at least a day.
     ///
     /// Choose a time longer than the longest run, and than any difference between the replicas'
     /// clocks and timers. What happens to an older occurrence depends on its source:
@@ -141,7 +145,8 @@ impl JobBuilder {
     }
 
     /// Sets how long [`run`](Job::run) waits for a run on another replica. The default is the
-    /// [`remember`](Self::remember) time.
+    /// [`remember`](Self::remember) time. Here, that is 26 hours by default even for a named
+    /// occurrence.
     ///
     /// **A call that does not wait cannot take over** if that replica dies. One that has been cut
     /// off from the store for about the `remember` time is skipped as
@@ -261,6 +266,7 @@ impl JobBuilder {
     pub fn build(self) -> Result<Job> {
         let name = LockKey::new(&self.name)?;
         let remember = self.remember.unwrap_or(max_ttl(&self.locks).clamp(DAY, LONG_DAY));
+        let remember_named = self.remember.unwrap_or(max_ttl(&self.locks).clamp(DAY, LONG_MONTH));
 
         // Check the marker's key and TTL now, with the longest name that a scheduled time can have.
         let longest_key = format!("{name}/done/1970-01-01T00:00:00.000000000Z");
@@ -292,6 +298,7 @@ impl JobBuilder {
             pause,
             name,
             remember,
+            remember_named,
             wait: self.wait.unwrap_or(remember),
             at_least,
             at_most,

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lock_core::observe::{RecipeEvent, RunOutcome};
-use lock_core::{Lease, Result};
+use lock_core::{CancellationToken, Lease, Result};
 use tokio::task::JoinHandle;
 use tracing::Instrument as _;
 
@@ -49,11 +49,12 @@ impl Server<'_> {
         self.attempted = Some(entry.clone());
         let run = JobRun {
             lease: lease.clone(),
-            occurrence: Occurrence::named(entry.occurrence.clone().unwrap_or_default()),
+            occurrence: Occurrence::scheduled(entry.occurrence.clone().unwrap_or_default()),
             scheduled: system_time(scheduled),
             attempt: entry.attempt,
             is_requested: view.record.requested.as_ref().is_some_and(|one| one.run == *entry),
             shutdown: self.shutdown.clone(),
+            failed: CancellationToken::new(),
             has_seen_stop: Arc::default(),
         };
 
@@ -200,7 +201,12 @@ where
     let lease = run.lease.clone();
     let has_seen_stop = Arc::clone(&run.has_seen_stop);
     // Pinned here, so that `Job::supervise` adds nothing to the depth of the caller's future.
-    let work = pin!(async { work(run).await.map_err(|error| format!("{error:#}")) });
+    let work = pin!(async {
+        // The tasks of work that does not succeed must stop, since they keep the job locked.
+        let unless_ok = run.failed.clone().drop_guard();
+        let output = work(run).await;
+        output.map(|()| drop(unless_ok.disarm())).map_err(|error| format!("{error:#}"))
+    });
     let ending = tokio::select! {
         biased;
         output = job.supervise(&lease, || work) => match output {
@@ -212,7 +218,7 @@ where
             Ok(Err(error)) if shutdown.is_cancelled() => Ending::Stopped(error),
             Ok(Err(error)) => Ending::Failed(error),
             Err(Interruption::Panic(panic)) => Ending::Failed(describe(&*panic)),
-            Err(Interruption::TooLong(error)) => Ending::Failed(error.to_string()),
+            Err(Interruption::Failed(error)) => Ending::Failed(error.to_string()),
         },
         () = after(&shutdown, job.locks.clock(), job.grace) => {
             Ending::Stopped("the grace period ended".into())

@@ -17,6 +17,8 @@ pub struct JobRun {
     pub(super) attempt: u32,
     pub(super) is_requested: bool,
     pub(super) shutdown: CancellationToken,
+    /// Cancelled once the work has failed, panicked or been dropped.
+    pub(super) failed: CancellationToken,
     /// Whether any clone has told the work to stop.
     pub(super) has_seen_stop: Arc<AtomicBool>,
 }
@@ -49,11 +51,15 @@ impl JobRun {
     /// Returns whether the work should stop, because the replica is shutting down or has lost the
     /// lock.
     ///
+    /// It also becomes `true` once the work has returned `Err`, panicked or been dropped, so that
+    /// its [tasks](Lease::spawn) can end. A failure still counts as a failure.
+    ///
     /// Once this has returned `true`, the attempt counts as interrupted even if the work returns
     /// `Ok`, and the occurrence is attempted again within its [limit](crate::JobBuilder::attempts).
     /// Check it before each step, rather than after the last one.
     pub fn is_stopping(&self) -> bool {
-        let is_stopping = self.shutdown.is_cancelled() || !self.lease.is_held();
+        let is_stopping =
+            self.shutdown.is_cancelled() || self.failed.is_cancelled() || !self.lease.is_held();
         self.has_seen_stop.fetch_or(is_stopping, Ordering::Relaxed);
         is_stopping
     }
@@ -65,7 +71,12 @@ impl JobRun {
     ///
     /// This method is cancel safe.
     pub async fn stopping(&self) {
-        self.shutdown.run_until_cancelled(self.lease.lost()).await;
+        tokio::select! {
+            biased;
+            () = self.shutdown.cancelled() => {}
+            () = self.failed.cancelled() => {}
+            _ = self.lease.lost() => {}
+        }
         self.has_seen_stop.store(true, Ordering::Relaxed);
     }
 
@@ -75,6 +86,10 @@ impl JobRun {
     }
 
     /// Returns the lease of the job's lock.
+    ///
+    /// If the work, or a task from [`Lease::spawn`], finds the lock lost through [`Lease::lost`],
+    /// [`Lease::is_held`] or [`Lease::check`], the attempt counts as interrupted even if the work
+    /// returns `Ok`.
     ///
     /// **Do not set its [value](Lease::set_value)**, which is the job's record. Keep checkpoints
     /// under a lock with another key.

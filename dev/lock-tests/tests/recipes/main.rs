@@ -9,8 +9,10 @@
 
 mod closures;
 mod exits;
+mod failed_work;
 mod interruptions;
 mod large_sets;
+mod named_occurrences;
 mod nesting;
 mod permits;
 mod regressions;
@@ -20,4 +22,5 @@ mod serve;
 mod shutdown;
 mod single_runs;
 mod tasks;
+mod unfinished_work;
 mod virtual_time;
