@@ -1,5 +1,6 @@
 //! Jobs, and running a single occurrence of one.
 
+mod abandon;
 mod builder;
 mod spacing;
 
@@ -87,6 +88,7 @@ pub struct Job {
     pub(crate) grace: Duration,
     records_runs: bool,
     pub(crate) accepts_requests: bool,
+    skips_abandoned: bool,
     pub(crate) policy: Policy,
 }
 
@@ -335,6 +337,10 @@ impl Job {
             }
             // Replicas that serve this job must find the marker for as long as they may catch up.
             owed_for = self.time_owed_by_serve(&marker).boxed().await?;
+        }
+
+        if self.skips_abandoned && self.is_abandoned(occurrence).boxed().await? {
+            return Ok(Some(Skipped::__Abandoned));
         }
 
         // A missing marker proves nothing if it may already have expired.

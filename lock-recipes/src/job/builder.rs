@@ -306,6 +306,7 @@ impl JobBuilder {
             grace,
             records_runs: self.records_runs,
             accepts_requests: self.accepts_requests,
+            skips_abandoned: false,
             policy,
         })
     }

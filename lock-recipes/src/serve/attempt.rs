@@ -56,7 +56,9 @@ impl Server<'_> {
             shutdown: self.shutdown.clone(),
             failed: CancellationToken::new(),
             has_seen_stop: Arc::default(),
+            verdict: Arc::default(),
         };
+        let verdict = Arc::clone(&run.verdict);
 
         let name = &self.job.name;
         let occurrence = &run.occurrence;
@@ -71,9 +73,10 @@ impl Server<'_> {
             never = self.follow_control() => match never {},
         };
         let Some(ending) = ending else { return };
+        let ending = verdict.get().unwrap_or(&ending);
         let took = clock.now().since(began);
 
-        self.recording = Some(span.in_scope(|| self.start_recording(lease, view, &ending, took)));
+        self.recording = Some(span.in_scope(|| self.start_recording(lease, view, ending, took)));
         self.finish_recording().await;
     }
 

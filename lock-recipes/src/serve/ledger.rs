@@ -14,6 +14,8 @@ const MAX_REFUNDS: u32 = 10;
 pub(super) enum Ending {
     Succeeded,
     Failed(String),
+    /// Failed in a way that another attempt would repeat.
+    Abandoned(String),
     /// Stopped by a shutdown, with this error.
     Stopped(String),
     /// The replica shut down or lost the lock before the work could start.
@@ -24,7 +26,7 @@ impl Ending {
     pub(super) fn outcome(&self) -> RunOutcome {
         match self {
             Self::Succeeded => RunOutcome::Succeeded,
-            Self::Failed(_) => RunOutcome::Failed,
+            Self::Failed(_) | Self::Abandoned(_) => RunOutcome::Failed,
             Self::Stopped(_) | Self::NotStarted => RunOutcome::Interrupted,
         }
     }
@@ -32,7 +34,7 @@ impl Ending {
     fn apply(&self, run: &mut Entry, now: Millis) {
         let error = match self {
             Self::Succeeded => None,
-            Self::Failed(error) => Some(error.clone()),
+            Self::Failed(error) | Self::Abandoned(error) => Some(error.clone()),
             Self::Stopped(error) => Some(format!("the replica shut down: {error}")),
             Self::NotStarted => {
                 Some("the replica shut down or lost the lock before the start".into())
@@ -102,9 +104,19 @@ impl Plan {
 
     /// Records how the running attempt ended. Returns `true` if that fails the occurrence.
     pub(super) fn end(&self, record: &mut Record, ending: &Ending, now: Millis) -> bool {
-        if record.running_request().is_some() {
+        let is_abandoned = matches!(ending, Ending::Abandoned(_));
+        if let Some(requested) = record.running_request() {
+            let occurrence = requested.run.occurrence.clone();
             Self::end_request(record, ending, now);
-            return false;
+
+            // The occurrence of a requested retry may have attempts of its own left.
+            let current = record.current.as_ref();
+            let is_final =
+                is_abandoned && current.is_some_and(|it| it.run.occurrence == occurrence);
+            if is_final {
+                self.give_up(record);
+            }
+            return is_final;
         }
 
         let Some(current) = &mut record.current else { return false };
@@ -122,11 +134,11 @@ impl Plan {
                 current.refunds += 1;
             }
             Ending::NotStarted => current.attempts = current.attempts.saturating_sub(1),
-            Ending::Succeeded | Ending::Stopped(_) => {}
+            Ending::Succeeded | Ending::Abandoned(_) | Ending::Stopped(_) => {}
         }
 
         let run = current.run.clone();
-        let is_final = current.attempts >= self.policy.attempts;
+        let is_final = is_abandoned || current.attempts >= self.policy.attempts;
         record.log(run);
 
         if matches!(ending, Ending::Succeeded) {

@@ -145,6 +145,10 @@ impl Server<'_> {
                     self.plan.end(&mut view.record, &Ending::Succeeded, now);
                     Some(RunOutcome::Skipped)
                 }
+                Step::Start(_) | Step::Retry if self.is_abandoned(&view).await? => {
+                    self.plan.give_up(&mut view.record);
+                    Some(RunOutcome::GaveUp)
+                }
                 Step::Start(_) | Step::Retry | Step::Request => {
                     match (self.take_pause().await?, view.record.running_request()) {
                         (Ok(pause), _) => {
@@ -264,6 +268,11 @@ impl Server<'_> {
             Some(marker) => marker.exists().await,
             None => Ok(false),
         }
+    }
+
+    async fn is_abandoned(&self, view: &View) -> Result<bool> {
+        let name = view.record.current.as_ref().and_then(|one| one.run.occurrence.as_ref());
+        Box::pin(self.job.is_abandoned(name)).await
     }
 
     async fn has_marker(&self, time: Millis) -> Result<bool> {
