@@ -52,7 +52,7 @@ const EXIT_CODES: &str = "\
 Exit codes: the command's own, or 128 + the signal that terminated it. Otherwise:
     1  key is free, nothing was changed, or a check failed
    64  invalid arguments               75  another owner holds the lock
-   65  stored data is not a lock       76  lock lost, or `--at-most` exceeded
+   65  stored data is not a lock       76  lock lost, or a time limit exceeded
    69  store unavailable               77  store denied access
    71  system call failed              78  invalid configuration
    74  failed to write the output     126  command not executable
@@ -307,7 +307,7 @@ pub(crate) struct ListArgs {
     /// Only list keys that start with this text. It is not a pattern.
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
-    /// Include job markers, the keys that record completed runs.
+    /// Include job markers, the keys that record completed or abandoned runs.
     #[arg(long)]
     pub(crate) all: bool,
     /// Only list locks that have been held for at least this long.

@@ -25,11 +25,19 @@ pub(crate) struct Failure {
     pub(crate) is_busy: bool,
     /// How long the store has asked to be left alone.
     pub(crate) pause: Duration,
+    /// Whether running the command again would end in the same way.
+    pub(crate) is_final: bool,
 }
 
 impl Failure {
     pub(crate) fn new(code: u8, message: impl Into<String>) -> Self {
-        Self { message: message.into(), code, is_busy: false, pause: Duration::ZERO }
+        Self {
+            message: message.into(),
+            code,
+            is_busy: false,
+            pause: Duration::ZERO,
+            is_final: false,
+        }
     }
 
     pub(crate) fn usage(message: impl Into<String>) -> Self {
@@ -59,7 +67,7 @@ impl From<Error> for Failure {
             message += "; from the command line, run `lockctl migrate`";
         }
 
-        Self { message, code, is_busy: code == BUSY, pause: error.store_pause() }
+        Self { is_busy: code == BUSY, pause: error.store_pause(), ..Self::new(code, message) }
     }
 }
 

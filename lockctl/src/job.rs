@@ -9,7 +9,7 @@ use clap::Args;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use leasehold::recipes::{Job, Occurrence, Run, Skipped};
-use leasehold::{CancellationToken, Capability, LockClient};
+use leasehold::{CancellationToken, Capability, Holder, LockClient};
 use rustix::process::getpid;
 
 use crate::args::{positive_time, time};
@@ -18,9 +18,9 @@ use crate::end::{self, Failure, Result};
 use crate::lock::note;
 use crate::outage::Patience;
 use crate::run_args::RunArgs;
-use crate::say;
 use crate::store::Store;
 use crate::supervisor::{LIBRARY_GRACE, Supervisor};
+use crate::{say, text};
 
 /// The variable that tells the command its occurrence.
 pub(crate) const OCCURRENCE: &str = "LOCK_HELD_OCCURRENCE";
@@ -138,7 +138,15 @@ pub(crate) async fn run(supervisor: &Supervisor<'_>, store: &Store, args: &RunAr
         is_etcd.set(locks.info().name() == "etcd");
         let job = build(locks, args, due.as_ref(), patience)?;
         let work = async |lease| {
-            let code = supervisor.run_job(locks, lease, &variables).await?;
+            let code = match (supervisor.run_job(locks, lease, &variables).await, &due) {
+                (Err(mut failure), Some(Due { occurrence, .. })) if failure.is_final => {
+                    if abandon(&job, occurrence).await {
+                        failure.message += &format!("; {}", way_out(locks, &job, occurrence).await);
+                    }
+                    return Err(failure);
+                }
+                (result, _) => result?,
+            };
             exit_code.set(Some(code));
             // A failed run gets no marker, so another host may try again.
             if code == 0 { Ok(()) } else { Err(Failure::new(code, "")) }
@@ -147,6 +155,16 @@ pub(crate) async fn run(supervisor: &Supervisor<'_>, store: &Store, args: &RunAr
         let run_job = async {
             let Some(due) = &due else { return job.run_now(work).await };
             match job.run_detailed(due.occurrence.clone(), work).await? {
+                Run::Skipped(Skipped::__Abandoned) => {
+                    let message = format!(
+                        "`{}` has failed for {}: its command exited with 0, but left background \
+                         processes that had to be ended (see `--kill-leftovers` and `--close`); {}",
+                        args.key,
+                        due.occurrence,
+                        way_out(locks, &job, &due.occurrence).await
+                    );
+                    Err(Failure::new(end::LOST, message))
+                }
                 Run::Skipped(why) => Ok(Run::Skipped(why)),
                 Run::Done(finished) => {
                     if let Err(error) = &finished.recorded {
@@ -199,7 +217,32 @@ fn build(locks: &LockClient, args: &RunArgs, due: Option<&Due>, patience: Patien
     if locks.require([Capability::Fencing, Capability::Values]).is_ok() {
         job = job.record_runs();
     }
-    Ok(job.build()?)
+    Ok(job.build()?.__skipping_abandoned())
+}
+
+/// Keeps every host from attempting an occurrence again, and returns whether that has worked.
+pub(crate) async fn abandon(job: &Job, occurrence: &Occurrence) -> bool {
+    let Err(error) = job.__abandon(occurrence).await else { return true };
+    let cause = error.source().unwrap_or(&error);
+    tracing::warn!("failed to mark {occurrence} as failed, so it may run again: {cause:#}");
+    false
+}
+
+/// Says how to allow another attempt of an abandoned occurrence.
+async fn way_out(locks: &LockClient, job: &Job, occurrence: &Occurrence) -> String {
+    let key = job.__abandoned_key(occurrence);
+    let found = locks.inspect(&*key).await.ok();
+    let token = found.as_ref().and_then(|found| found.holder()).and_then(Holder::fencing);
+
+    let for_terminal = true;
+    let key = text::quote_key(&key, for_terminal);
+    let remedy = match token.filter(|_| locks.capabilities().has(Capability::Revoke)) {
+        Some(token) => {
+            format!("run `lockctl release {key} --force --fencing-token {token}` on this store")
+        }
+        None => format!("free the key {key}, or use another name with `--occurrence`"),
+    };
+    format!("no host repeats this occurrence by itself; to allow another attempt, {remedy}")
 }
 
 fn warn_unrecorded(cause: impl Display) {

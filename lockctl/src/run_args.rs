@@ -63,11 +63,15 @@ pub(crate) struct LeftoverArgs {
     /// the lock for up to ten minutes while they finish.
     #[arg(long)]
     kill_leftovers: bool,
+    /// Release the lock as soon as the command has succeeded, and leave its background processes
+    /// running without it, such as a server that was started with `nohup`.
+    #[arg(short = 'o', long, conflicts_with = "kill_leftovers")]
+    close: bool,
 }
 
 impl LeftoverArgs {
     pub(crate) fn limits(&self, at_most: Option<Duration>) -> Limits {
-        Limits { at_most, waits_for_helpers: !self.kill_leftovers }
+        Limits { at_most, waits_for_helpers: !self.kill_leftovers, closes: self.close }
     }
 }
 
@@ -77,6 +81,8 @@ pub(crate) struct Limits {
     pub(crate) at_most: Option<Duration>,
     /// Whether the run includes the background processes that outlive a successful command.
     pub(crate) waits_for_helpers: bool,
+    /// Whether those processes are left running instead, unless a stop signal has arrived.
+    pub(crate) closes: bool,
 }
 
 #[derive(Args, Debug)]

@@ -99,7 +99,8 @@ fn summary(store: &Store, args: &ListArgs, keys: usize, markers: usize) -> Strin
 /// because any holder can choose it.
 pub(crate) fn is_marker(key: &LockKey, occupancy: &Occupancy) -> bool {
     let has_note = |holder: &Holder| holder.metadata().as_bytes() == REMEMBERED.as_bytes();
-    (key.as_str().contains("/done/") || key.as_str().ends_with("/pause"))
+    let key = key.as_str();
+    (key.contains("/done/") || key.contains("/fail/") || key.ends_with("/pause"))
         && occupancy.holders().iter().all(has_note)
 }
 

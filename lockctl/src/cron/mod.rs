@@ -17,7 +17,7 @@ use self::report::{Attempt, Reporter};
 use crate::args::{LockArgs, positive_time, time};
 use crate::calendar::{self, DAY, Period};
 use crate::end::{Failure, Result};
-use crate::job::OCCURRENCE;
+use crate::job::{OCCURRENCE, abandon};
 use crate::lock::note;
 use crate::outage::Patience;
 use crate::run_args::{CommandArgs, LeftoverArgs};
@@ -158,6 +158,7 @@ async fn serve(
     let connected = shutdown.run_until_cancelled(Patience::FOREVER.retry(connect)).await;
     let Some(locks) = &connected.transpose()? else { return Ok(()) };
 
+    let job = &args.job(locks, shutdown)?;
     let work = |run: JobRun| async move {
         let occurrence = run.occurrence().to_string();
         let attempt_number = run.attempt().to_string();
@@ -173,13 +174,19 @@ async fn serve(
         let result = match supervisor.run_job(locks, run.lease().clone(), &variables).await {
             Ok(0) => Ok(()),
             Ok(code) => Err(format!("exit code {code}")),
+            Err(failure) if failure.is_final => {
+                // The record stops the other replicas, and the marker stops `lockctl run`.
+                run.__give_up(failure.message.clone());
+                abandon(job, run.occurrence()).await;
+                Err(format!("{failure}; to attempt it again, use `lockctl retry`"))
+            }
             Err(failure) => Err(failure.message),
         };
         attempt.end(&result, supervisor.shutdown().is_cancelled());
         result
     };
 
-    Ok(drain(locks, args.job(locks, shutdown)?.serve(schedule, work)).await?)
+    Ok(drain(locks, job.serve(schedule, work)).await?)
 }
 
 impl CronArgs {
@@ -272,7 +279,7 @@ impl CronArgs {
             job = job.ttl(ttl);
         }
 
-        Ok(job.build()?)
+        Ok(job.build()?.__skipping_abandoned())
     }
 }
 

@@ -102,6 +102,7 @@ fn guard(socket: &UnixStream) -> io::Result<Report> {
         ending: None,
         terminated: None,
         is_killing: false,
+        has_left: false,
         poll: MIN_POLL,
     };
 
@@ -199,6 +200,8 @@ struct Watch<'a> {
     /// The widest scope that has been sent SIGTERM to end it.
     terminated: Option<Scope>,
     is_killing: bool,
+    /// Whether the descendants are no longer guarded.
+    has_left: bool,
     poll: Duration,
 }
 
@@ -221,6 +224,8 @@ impl Watch<'_> {
 
     fn handle(&mut self, event: Event) {
         match event {
+            _ if self.has_left => {}
+            Event::Instruction(Instruction::Leave) => self.has_left = self.ending.is_none(),
             Event::Instruction(Instruction::Renewed(lease)) => {
                 // A renewal cannot bring back a lease that has already expired here.
                 self.lease = self.lease.and(Some(lease));
@@ -313,6 +318,7 @@ impl Watch<'_> {
             return false;
         }
         match self.ending {
+            _ if self.has_left => true,
             _ if !self.descendants.is_complete() => !self.descendants.any_alive(Scope::All),
             // Unlike a scan of the process table, this cannot miss a descendant.
             _ if self.is_childless => true,

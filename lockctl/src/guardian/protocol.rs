@@ -44,6 +44,8 @@ pub(crate) enum Instruction {
     /// End these processes. A later `End` can widen the scope or shorten the deadlines, but not the
     /// reverse.
     End(Scope, Deadlines),
+    /// Leave what the command has left behind running, unless it is already being ended.
+    Leave,
 }
 
 /// A message from the guardian.

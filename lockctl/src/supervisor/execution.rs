@@ -13,7 +13,7 @@ use nix::errno::Errno;
 use rustix::process::Signal;
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::helpers::{HelperWait, stopped_by};
+use super::helpers::{HelperWait, outlasted, stopped_by};
 use crate::end::{self, Failure, Result};
 use crate::guardian::{Deadlines, Guardian, Instruction, Recipients, Report, Scope};
 use crate::run_args::{CommandArgs, Limits, SignalTo};
@@ -28,7 +28,8 @@ const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 const EXIT_TIME: Duration = Duration::from_millis(500);
 
 const ENDED_LEFTOVERS: &str = "ended processes that the command left running; wait for them in \
-    the command, or start a daemon with `setsid`";
+    the command, or start a daemon with `setsid`; after a success, `run` and `cron` end them with \
+    `--kill-leftovers`, and leave them running with `--close`";
 const KILLED: &str = "killed processes that were still running at the end of the grace period";
 
 const NEVER: Duration = Duration::MAX;
@@ -152,8 +153,7 @@ impl<'a> Execution<'a> {
 
     fn enforce_time_limit(&mut self) {
         if self.helpers.is_some() {
-            let message = "the command's background processes were stopped at `--at-most`";
-            return self.end_helpers(Failure::new(end::LOST, message));
+            return self.end_helpers(outlasted(&self.guardian, "at `--at-most`"));
         }
         let message = "the command was stopped because it exceeded `--at-most`";
         self.failure = Some(Failure::new(end::LOST, message));
@@ -245,6 +245,9 @@ impl<'a> Execution<'a> {
             && !was_stopped
             && self.failure.is_none()
         {
+            if self.limits.closes && !signals::STOP.into_iter().any(signals::was_received) {
+                return self.guardian.send(Instruction::Leave);
+            }
             self.helpers = Some(HelperWait::begin());
             return self.end(Scope::Session, NEVER, NEVER);
         }

@@ -18,8 +18,8 @@ const NOTICE_AFTER: Duration = Duration::from_secs(3);
 /// The longest wait. A process that was merely forgotten would otherwise keep the lock for ever.
 const MAX_WAIT: Duration = Duration::from_secs(10 * 60);
 
-const ADVICE: &str = "have the command stop them, start a daemon with `setsid`, or pass \
-    `--kill-leftovers`";
+const ADVICE: &str = "have the command stop them, pass `--kill-leftovers` to end them, or pass \
+    `--close` to leave them running";
 
 pub(super) struct HelperWait {
     began: Instant,
@@ -44,14 +44,10 @@ impl HelperWait {
 
     /// Names the processes the first time, and returns the run's failure the second time.
     pub(super) fn advance(&mut self, guardian: &Guardian) -> Option<Failure> {
-        let names = guardian.describe_session();
         if std::mem::replace(&mut self.has_noticed, true) {
-            let message = format!(
-                "ended processes that were still running {} after the command ({names}); {ADVICE}",
-                say::brief(MAX_WAIT)
-            );
-            return Some(Failure::new(end::LOST, message));
+            return Some(outlasted(guardian, &format!("after {}", say::brief(MAX_WAIT))));
         }
+        let names = guardian.describe_session();
         say::note_later(&format!(
             "warning: keeping the lock for processes that the command left running ({names}); if \
              they are not part of its work, {ADVICE}"
@@ -64,6 +60,16 @@ impl HelperWait {
     pub(super) fn missed_signal(&self) -> Option<Signal> {
         self.unseen.iter().copied().find(|signal| signals::was_received(*signal))
     }
+}
+
+/// Returns the failure of a run whose wait has reached a limit.
+///
+/// The run is not done, since the processes may have been part of the work. Nor is it worth
+/// repeating, since that would leave the same ones.
+pub(super) fn outlasted(guardian: &Guardian, when: &str) -> Failure {
+    let names = guardian.describe_session();
+    let message = format!("ended the command's background processes ({names}) {when}; {ADVICE}");
+    Failure { is_final: true, ..Failure::new(end::LOST, message) }
 }
 
 /// Returns the failure of a run whose wait a signal has ended.

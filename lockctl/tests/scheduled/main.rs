@@ -11,6 +11,7 @@ mod cron;
 #[allow(dead_code, reason = "these tests need no terminal")]
 #[path = "../supervision/host.rs"]
 mod host;
+mod leftovers;
 mod periods;
 mod status;
 

@@ -36,7 +36,8 @@ fn run_fails_if_its_helpers_are_cut_short() {
         }
         assert!(holder.output().contains("background processes"));
         assert_eq!(host.processes(), [host.process("daemon")]);
-        host.run("lockctl run k --occurrence 1 -c 'exit 3'", 3);
+        // Only a run that a signal has stopped is worth repeating.
+        host.run("lockctl run k --occurrence 1 -c 'exit 3'", if limit.is_empty() { 3 } else { 76 });
     }
 }
 
@@ -49,6 +50,39 @@ fn ctrl_c_ends_the_wait() {
     session.press("\x03");
     session.dies_by(SIGINT);
     host.assert_ended(&["helper"]);
+}
+
+#[test]
+fn close_releases_the_lock_and_leaves_the_helpers_running() {
+    for option in ["-o", "--close --occurrence 1"] {
+        let host = Host::new();
+        assert_eq!(host.run(&format!("lockctl --local run k {option} {LEAVES_TWO}"), 0), "");
+        host.run("lockctl run k --no-wait -- true", 0);
+        assert!(host.process("helper").is_alive() && host.process("daemon").is_alive());
+        host.run("lockctl --local run k --occurrence 1 -- false", (option == "-o").into());
+    }
+}
+
+#[test]
+fn close_spares_nothing_after_a_failure_a_limit_or_a_stop() {
+    for (options, ending, code) in [
+        ("", "exit 3", 3),
+        ("--at-most 5s", "wait", 76),
+        ("--signal-to command", r#"trap "exit 0" TERM; kill $PPID; wait"#, 0),
+    ] {
+        let host = Host::new();
+        let script = format!("idle helper & until [ -s helper ]; do sleep 0.05; done; {ending}");
+        host.run(&format!("lockctl run k --close {options} -c '{script}'"), code);
+        assert_eq!(host.processes(), []);
+    }
+}
+
+#[test]
+fn close_is_refused_where_it_makes_no_sense() {
+    let host = Host::new();
+    for args in ["lead k -o", "run k -o --kill-leftovers", "cron k @daily -o --kill-leftovers"] {
+        host.run(&format!("lockctl --local {args} -- true"), 64);
+    }
 }
 
 #[test]
