@@ -100,6 +100,12 @@ impl JobRun {
         &self.lease
     }
 
+    /// Only for `lockctl`: fails the attempt with this error, which a shutdown has not caused.
+    #[doc(hidden)]
+    pub fn __fail(&self, error: String) {
+        let _ = self.verdict.set(Ending::Failed(error));
+    }
+
     /// Only for `lockctl`: fails the attempt with this error, and its occurrence with it.
     #[doc(hidden)]
     pub fn __give_up(&self, error: String) {
