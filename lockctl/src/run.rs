@@ -9,7 +9,7 @@ use rustix::process::getpid;
 use crate::end::{self, Failure, Result};
 use crate::lock::{describe, note};
 use crate::outage::Patience;
-use crate::run_args::{LeadArgs, Limits, RunArgs};
+use crate::run_args::{LeadArgs, Limits, RunArgs, SignalTo};
 use crate::store::Store;
 use crate::supervisor::{LIBRARY_GRACE, Supervisor, lost};
 use crate::{job, say};
@@ -19,9 +19,9 @@ const LEADER_PAUSE: Duration = Duration::from_secs(1);
 
 /// `lockctl run`
 pub(crate) async fn run(store: &Store, args: &RunArgs) -> Result<u8> {
-    let limits = args.leftovers.limits(args.at_most);
+    let limits = Limits { is_job: args.job.is_job(), ..args.leftovers.limits(args.at_most) };
     let supervisor = Supervisor::new(store, &args.key, &args.command, limits)?;
-    if args.job.is_job() {
+    if limits.is_job {
         return job::run(&supervisor, store, args).await;
     }
 
@@ -41,6 +41,13 @@ pub(crate) async fn run(store: &Store, args: &RunArgs) -> Result<u8> {
 
 /// `lockctl lead`
 pub(crate) async fn lead(store: &Store, args: &LeadArgs) -> Result<u8> {
+    if args.command.signal_to == SignalTo::None {
+        return Err(Failure::usage(
+            "`lead` cannot take `--signal-to none`, because a service does not end by itself; use \
+             `all` or `command`",
+        ));
+    }
+
     let supervisor = Supervisor::new(store, &args.key, &args.command, Limits::default())?;
     let lead = async |locks: &LockClient| {
         let mut acquire =

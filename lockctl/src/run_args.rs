@@ -13,10 +13,12 @@ use crate::job::JobArgs;
 #[derive(Args, Debug)]
 pub(crate) struct CommandArgs {
     /// How long the command has to exit after SIGTERM, before it receives SIGKILL. A lease that is
-    /// about to expire cuts this short. [default: 10s, but unlimited after a forwarded signal]
+    /// about to expire cuts this short. [default: 10s, but unlimited after a signal to lockctl]
     #[arg(long, value_parser = time, value_name = "TIME")]
     pub(crate) grace: Option<Duration>,
     /// Which processes receive a SIGTERM, SIGINT or SIGQUIT that is sent to lockctl.
+    ///
+    /// If the command of a job ignores SIGTERM, nobody receives that signal.
     #[arg(long, value_enum, value_name = "WHOM", default_value = "all")]
     pub(crate) signal_to: SignalTo,
     /// Remove `LOCK_*_URL` and `LOCK_*_URL_FILE`, which may reveal passwords, from the command's
@@ -48,12 +50,14 @@ fn shell() -> &'static str {
     if is_found { "sh" } else { "/bin/sh" }
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum SignalTo {
     /// The command and all its descendants.
     All,
     /// Only the command, for a server that shuts down its own workers.
     Command,
+    /// Nobody, so that a job can finish within `--grace`, and its exit code decides. Not for `lead`.
+    None,
 }
 
 // What becomes of the processes that outlive a successful command.
@@ -71,7 +75,8 @@ pub(crate) struct LeftoverArgs {
 
 impl LeftoverArgs {
     pub(crate) fn limits(&self, at_most: Option<Duration>) -> Limits {
-        Limits { at_most, waits_for_helpers: !self.kill_leftovers, closes: self.close }
+        let waits_for_helpers = !self.kill_leftovers;
+        Limits { at_most, waits_for_helpers, closes: self.close, is_job: false }
     }
 }
 
@@ -83,6 +88,8 @@ pub(crate) struct Limits {
     pub(crate) waits_for_helpers: bool,
     /// Whether those processes are left running instead, unless a stop signal has arrived.
     pub(crate) closes: bool,
+    /// Whether the command is a job's, which may ignore SIGTERM in order to finish.
+    pub(crate) is_job: bool,
 }
 
 #[derive(Args, Debug)]

@@ -20,7 +20,7 @@ use crate::end::{Failure, Result};
 use crate::job::{OCCURRENCE, abandon};
 use crate::lock::note;
 use crate::outage::Patience;
-use crate::run_args::{CommandArgs, LeftoverArgs};
+use crate::run_args::{CommandArgs, LeftoverArgs, Limits, SignalTo};
 use crate::store::Store;
 use crate::supervisor::{LIBRARY_GRACE, Supervisor};
 use crate::{drain, say, signals, status};
@@ -128,8 +128,8 @@ pub(crate) async fn cron(store: &Store, args: &CronArgs, json: bool) -> Result<u
         return Ok(0);
     }
 
-    let supervisor =
-        Supervisor::new(store, &args.key, &args.command, args.leftovers.limits(args.at_most))?;
+    let limits = Limits { is_job: true, ..args.leftovers.limits(args.at_most) };
+    let supervisor = Supervisor::new(store, &args.key, &args.command, limits)?;
     let next = times.first().map_or_else(|| "never".into(), |time| local(*time));
     say::remark_later(&format!(
         "scheduling `{}` at `{schedule}` in {store}; next: {next}",
@@ -171,9 +171,22 @@ async fn serve(
         ];
 
         let attempt = Attempt::start(&run, args.attempts);
-        let result = match supervisor.run_job(locks, run.lease().clone(), &variables).await {
+        let result = supervisor.run_job(locks, run.lease().clone(), &variables).await;
+
+        // A shutdown is not to blame for the exit code of a command that was not told about it.
+        let is_own_failure = match &result {
+            Ok(code) => args.command.signal_to == SignalTo::None && (1..128).contains(code),
+            Err(failure) => failure.is_final,
+        };
+        let result = match result {
             Ok(0) => Ok(()),
-            Ok(code) => Err(format!("exit code {code}")),
+            Ok(code) => {
+                let error = format!("exit code {code}");
+                if is_own_failure {
+                    run.__fail(error.clone());
+                }
+                Err(error)
+            }
             Err(failure) if failure.is_final => {
                 // The record stops the other replicas, and the marker stops `lockctl run`.
                 run.__give_up(failure.message.clone());
@@ -182,7 +195,7 @@ async fn serve(
             }
             Err(failure) => Err(failure.message),
         };
-        attempt.end(&result, supervisor.shutdown().is_cancelled());
+        attempt.end(&result, supervisor.shutdown().is_cancelled() && !is_own_failure);
         result
     };
 

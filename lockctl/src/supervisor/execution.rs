@@ -12,6 +12,7 @@ use leasehold::{Lease, LockClient};
 use nix::errno::Errno;
 use rustix::process::Signal;
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::Instant;
 
 use super::helpers::{HelperWait, outlasted, stopped_by};
 use crate::end::{self, Failure, Result};
@@ -57,8 +58,16 @@ pub(super) struct Execution<'a> {
     /// The end of the lease that the guardian knows about.
     announced: Option<Moment>,
     has_started: bool,
-    /// The last signal by which another process has asked for the command to end.
+    /// The signals that wait for the report of the start. Until then, the command may be running,
+    /// but there is no telling which signals it ignores.
+    early: Vec<Forwarded>,
+    /// The last signal by which another process has asked for the command to end, if it was
+    /// forwarded.
     stop: Option<Signal>,
+    /// The last such signal that was withheld, so that the work can finish.
+    withheld: Option<Signal>,
+    /// When that work runs out of time.
+    grace_ends: Option<Instant>,
     interrupted_by: Option<Signal>,
     /// Set from the exit of a successful command until its helpers are told to end.
     helpers: Option<HelperWait>,
@@ -91,7 +100,10 @@ impl<'a> Execution<'a> {
             guardian,
             announced,
             has_started: false,
+            early: Vec::new(),
             stop: None,
+            withheld: None,
+            grace_ends: None,
             interrupted_by: None,
             helpers: None,
             warning: None,
@@ -134,13 +146,9 @@ impl<'a> Execution<'a> {
                     let failure = self.helpers.as_mut().and_then(|one| one.advance(&self.guardian));
                     failure.into_iter().for_each(|failure| self.end_helpers(failure));
                 }
-                Some(Forwarded { delivery, is_shutdown }) = signals.recv() => {
-                    if is_shutdown && self.helpers.is_some() {
-                        self.end_helpers(stopped_by(delivery.signal));
-                    } else {
-                        self.forward(delivery);
-                    }
-                }
+                () = tokio::time::sleep_until(self.grace_ends.unwrap_or_else(Instant::now)),
+                    if self.grace_ends.is_some() => self.enforce_grace(),
+                Some(forwarded) = signals.recv() => self.receive(forwarded),
                 () = tokio::time::sleep(interval) => {}
             }
         }
@@ -160,6 +168,17 @@ impl<'a> Execution<'a> {
         self.end(Scope::All, Duration::ZERO, self.args.grace.unwrap_or(DEFAULT_GRACE));
     }
 
+    /// Kills the work that has not finished in time after a signal was withheld from it.
+    fn enforce_grace(&mut self) {
+        self.grace_ends = None;
+        if self.helpers.take().is_some() {
+            self.failure = self.withheld.map(stopped_by);
+        } else if self.status.is_none() {
+            self.interrupted_by = self.withheld;
+        }
+        self.end(Scope::All, NEVER, Duration::ZERO);
+    }
+
     fn announce_renewal(&mut self) {
         let held_until = self.lease.held_until();
         if held_until.is_some() && held_until != self.announced {
@@ -171,7 +190,10 @@ impl<'a> Execution<'a> {
     /// Handles a report, and returns the result of the run if it was the last one.
     fn handle(&mut self, report: Option<Report>) -> Option<Result<Exit>> {
         match report {
-            Some(Report::Started { .. }) => self.has_started = true,
+            Some(Report::Started { .. }) => {
+                self.has_started = true;
+                std::mem::take(&mut self.early).into_iter().for_each(|one| self.receive(one));
+            }
             Some(Report::EndedLeftovers) => self.warning = self.warning.or(Some(ENDED_LEFTOVERS)),
             Some(Report::Killed) => self.warning = Some(KILLED),
             Some(Report::Expired) => {
@@ -211,12 +233,14 @@ impl<'a> Execution<'a> {
     /// Returns the result of a run that has ended. A failure overrides the command's exit code.
     fn conclude(&mut self) -> Result<Exit> {
         let missed = self.helpers.as_ref().and_then(HelperWait::missed_signal);
+        let missed = missed.filter(|signal| !self.is_withheld(*signal));
         match (self.failure.take().or(missed.map(stopped_by)), self.status) {
             (None, Some(status)) => {
                 self.warning.into_iter().for_each(say::warn);
                 // The command may have ignored the signal, but its helpers were ended all the same.
                 let has_cut_helpers = self.limits.waits_for_helpers && self.warning.is_some();
-                let interrupted_by = self.interrupted_by.or(self.stop.filter(|_| has_cut_helpers));
+                let stop = self.stop.or(self.withheld);
+                let interrupted_by = self.interrupted_by.or(stop.filter(|_| has_cut_helpers));
                 Ok(Exit { code: exit_code(status), interrupted_by })
             }
             (failure, _) => Err(failure.unwrap_or_else(|| lost(None))),
@@ -226,7 +250,7 @@ impl<'a> Execution<'a> {
     fn record_exit(&mut self, status: ExitStatus) {
         self.status = Some(status);
         // A signal to the whole service can end the command before it has been forwarded.
-        if self.stop.is_none() && signals::was_received(Signal::TERM) {
+        if self.stop.is_none() && self.may_have_had_sigterm() {
             self.record_interruption(Signal::TERM);
         }
     }
@@ -238,7 +262,8 @@ impl<'a> Execution<'a> {
         // interactive one may have carried on after Ctrl-C.
         let was_stopped = status.signal().is_some()
             || self.stop.is_some()
-            || signals::was_received(Signal::TERM)
+            || self.may_have_had_sigterm()
+            || self.limits.closes && self.withheld.is_some() && !self.forwards_no_stop()
             || !status.success() && signals::STOP.into_iter().any(signals::was_received);
         if self.limits.waits_for_helpers
             && status.success()
@@ -269,6 +294,50 @@ impl<'a> Execution<'a> {
     fn record_interruption(&mut self, signal: Signal) {
         if self.guardian.command_heeds(signal) == Some(true) {
             self.interrupted_by = Some(signal);
+        }
+    }
+
+    fn forwards_no_stop(&self) -> bool {
+        self.args.signal_to == SignalTo::None
+    }
+
+    /// Returns whether a signal that this process has received is known to be withheld. Any but
+    /// SIGTERM may have come from the terminal, and then it has reached the command anyway.
+    fn is_withheld(&self, signal: Signal) -> bool {
+        self.withheld == Some(signal) || signal == Signal::TERM && self.forwards_no_stop()
+    }
+
+    fn may_have_had_sigterm(&self) -> bool {
+        signals::was_received(Signal::TERM) && !self.is_withheld(Signal::TERM)
+    }
+
+    /// Returns whether the work should run on without hearing of a signal from another process.
+    fn must_withhold(&self, signal: Signal) -> bool {
+        if self.forwards_no_stop() {
+            return signals::STOP.contains(&signal);
+        }
+        // Descendants such as `pg_dump` install their own handlers, and would stop.
+        let is_ignored = || match self.status {
+            None => self.guardian.command_heeds(signal) == Some(false),
+            Some(_) => self.withheld.is_some(),
+        };
+        self.limits.is_job && signal == Signal::TERM && is_ignored()
+    }
+
+    fn receive(&mut self, forwarded: Forwarded) {
+        let Forwarded { delivery, is_shutdown } = forwarded;
+        let Delivery { signal, from_terminal } = delivery;
+
+        if !from_terminal && !self.has_started {
+            self.early.push(forwarded);
+        } else if !from_terminal && self.must_withhold(signal) {
+            self.withheld = Some(signal);
+            let grace_ends = self.args.grace.and_then(|grace| Instant::now().checked_add(grace));
+            self.grace_ends = self.grace_ends.or(grace_ends);
+        } else if is_shutdown && self.helpers.is_some() {
+            self.end_helpers(stopped_by(signal));
+        } else if !(self.forwards_no_stop() && signals::STOP.contains(&signal)) {
+            self.forward(delivery);
         }
     }
 

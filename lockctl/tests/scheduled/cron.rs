@@ -7,6 +7,7 @@ use lock_harness::redis;
 use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGKILL, SIGTERM};
 
 use crate::host::Running;
+use crate::shutdown::{FINISHES, let_finish};
 use crate::{POLITE, Site, assert_contains};
 
 /// With `all`, a new occurrence does not end the retries, however slow the machine is.
@@ -143,11 +144,9 @@ fn command_that_obeys_a_shutdown_is_run_again() {
 #[test]
 fn command_that_ignores_a_shutdown_is_done() {
     let site = Site::new();
-    // The witness shows when the signal has been forwarded.
-    let script = r#"trap "" TERM; env --default-signal idle witness; exit 0"#;
-    let mut replica = site.spawn(&format!("{EVERY_SECOND} -c '{script}'"));
-    site.process("witness");
-    stop(&mut replica);
+    let mut replica = site.spawn(&format!(r#"{EVERY_SECOND} -c 'trap "" TERM; {FINISHES}'"#));
+    let_finish(&site, &replica);
+    replica.exits_with(0);
     assert_eq!(site.json("status k")["succeeded"], 1);
 }
 

@@ -13,6 +13,7 @@ mod cron;
 mod host;
 mod leftovers;
 mod periods;
+mod shutdown;
 mod status;
 
 use std::ops::Deref;
