@@ -77,8 +77,9 @@ pub(crate) struct StoreArgs {
     pub(crate) provider: Option<String>,
     /// Use this user's local file, even if other stores are configured.
     ///
-    /// Unless another store is selected, this is required for `lead`, `cron` and a key that is an
-    /// absolute path, if any `LOCK_*_URL` is set, and under a lockctl that uses another store.
+    /// Unless another store is selected, this is required for `lead`, `cron`, `--once-per`,
+    /// `--occurrence` and a key that is an absolute path, if any `LOCK_*_URL` is set, and under a
+    /// lockctl that uses another store.
     #[arg(long, global = true, help_heading = GLOBAL)]
     pub(crate) local: bool,
     /// Drop a request to the store after this long. [default: 2s, or 5s on Kubernetes and the

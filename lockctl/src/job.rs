@@ -81,7 +81,11 @@ struct Due {
 
 impl JobArgs {
     pub(crate) fn is_job(&self) -> bool {
-        self.at_least.is_some() || self.once_per.is_some() || self.occurrence.is_some()
+        self.at_least.is_some() || self.has_occurrence()
+    }
+
+    pub(crate) fn has_occurrence(&self) -> bool {
+        self.once_per.is_some() || self.occurrence.is_some()
     }
 
     /// Returns the present occurrence. Its marker outlasts the period by a day, which allows for

@@ -117,7 +117,11 @@ async fn dispatch(cli: Cli) -> Result<u8> {
     let select_for = |purpose: Purpose<'_>| Store::select_for(&cli.store, purpose);
 
     match cli.command {
-        Command::Run(args) => run::run(&select_for(Purpose::Lock(&args.key))?, &args).await,
+        Command::Run(args) => {
+            let is_once = args.job.has_occurrence();
+            let purpose = if is_once { Purpose::Hosts } else { Purpose::Lock(&args.key) };
+            run::run(&select_for(purpose)?, &args).await
+        }
         Command::Lead(args) => run::lead(&select_for(Purpose::Hosts)?, &args).await,
         Command::Cron(args) => {
             let purpose = if args.dry_run { Purpose::DryRun } else { Purpose::Hosts };

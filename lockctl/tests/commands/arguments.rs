@@ -132,7 +132,7 @@ fn man_page_lists_the_variables_of_a_command() {
     let home = Home::new();
     let page = man_page(&home);
     let known = words(&page);
-    for args in ["run k --permits 2 -- env", "run job --occurrence first -- env"] {
+    for args in ["run k --permits 2 -- env", "run job --local --occurrence first -- env"] {
         let out = home.run(args).assert(0, "").out;
         assert!(out.contains("LOCK_HELD_KEY="), "{out}");
         for name in words(&out).into_iter().filter(|word| word.starts_with("LOCK_HELD_")) {
@@ -157,7 +157,7 @@ fn man_page_lists_the_json_fields() {
     let (_, rest) = page.split_once(".SH \"JSON OUTPUT\"").unwrap();
     let (section, _) = rest.split_once("\n.SH ").unwrap();
     let known = words(section);
-    home.run("run job --occurrence first -- true").assert(0, "");
+    home.run("run job --local --occurrence first -- true").assert(0, "");
     for args in [
         "acquire k --ttl 10m --token-file token",
         "inspect k",

@@ -35,7 +35,7 @@ fn list_filters_by_prefix_and_age() {
 #[test]
 fn list_hides_job_markers_but_no_other_lock() {
     let home = Home::new();
-    home.run("run nightly --once-per 7d -- true").assert(0, "");
+    home.run("run nightly --local --once-per 7d -- true").assert(0, "");
     let note = leasehold::recipes::REMEMBERED;
     home.bash(&format!("lockctl acquire k --ttl 10m --token-file t --note '{note}'")).assert(0, "");
     let listed = home.run("list");

@@ -72,7 +72,7 @@ fn environment_describes_the_lock_without_secrets() {
 #[test]
 fn job_runs_once_per_period() {
     let home = Home::new();
-    let job = || home.run("run nightly --once-per 365d -- echo done");
+    let job = || home.run("run nightly --local --once-per 365d -- echo done");
     assert_eq!(job().out, "done\n");
     let again = job();
     assert!(again.code == Some(0) && again.out.is_empty(), "{again:?}");
@@ -81,21 +81,27 @@ fn job_runs_once_per_period() {
     assert_eq!(soon().out, "done\n");
     assert!(soon().err.contains("less than 1 h ago"));
     // A failed run is not recorded.
-    assert_eq!(home.run("run other --once-per 365d -- false").code, Some(1));
-    assert_eq!(home.run("run other --once-per 365d -- true").code, Some(0));
+    assert_eq!(home.run("run other --local --once-per 365d -- false").code, Some(1));
+    assert_eq!(home.run("run other --local --once-per 365d -- true").code, Some(0));
 }
 
 #[test]
 fn running_job_shows_its_holder() {
     let home = Home::new();
-    let job = home
-        .start("run nightly --once-per 7d --note backup@host-3", "echo > began; exec sleep 100");
+    let job = home.start(
+        "run nightly --local --once-per 7d --note backup@host-3",
+        "echo > began; exec sleep 100",
+    );
     home.read("began");
     let listed = home.run("inspect nightly");
     assert!(listed.out.contains("backup@host-3"), "{listed:?}");
     job.signal("-TERM");
     assert_eq!(job.end().code, None, "it terminates by the signal");
-    assert_eq!(home.run("run nightly --once-per 7d -- true").code, Some(0), "it was not recorded");
+    assert_eq!(
+        home.run("run nightly --local --once-per 7d -- true").code,
+        Some(0),
+        "it was not recorded"
+    );
 }
 
 #[test]

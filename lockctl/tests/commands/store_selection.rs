@@ -205,3 +205,16 @@ fn list_and_doctor_name_the_store_without_its_password() {
     }
     assert!(!home.read("token").contains("s3cret"));
 }
+
+#[test]
+fn job_for_all_hosts_needs_local_to_use_the_local_file() {
+    let home = Home::new();
+    for job in ["--once-per 1h", "--occurrence a"] {
+        home.run(&format!("run k {job} -- true")).assert(64, "does not exclude other hosts");
+    }
+    assert!(!home.path(".local").exists());
+
+    for job in ["--local --once-per 1h", "--local --occurrence a", "--at-least 1h"] {
+        assert_eq!(home.run(&format!("run k {job} -- echo ran")).assert(0, "").out, "ran\n");
+    }
+}

@@ -10,7 +10,8 @@ const LEAVES_TWO: &str =
 #[test]
 fn lock_is_held_until_the_helpers_have_finished() {
     let host = Host::new();
-    let mut holder = host.start(&format!("exec lockctl -q run k --occurrence 1 {LEAVES_TWO}"));
+    let mut holder =
+        host.start(&format!("exec lockctl -q run k --local --occurrence 1 {LEAVES_TWO}"));
     let helper = host.process("helper");
     holder.wait_for(&format!("left running (sleep {})", helper.0));
     host.run("lockctl run k --no-wait -- true", 75);
@@ -18,7 +19,7 @@ fn lock_is_held_until_the_helpers_have_finished() {
     helper.signal(SIGKILL);
     assert_eq!(holder.exits_with(0).lines().count(), 1);
     assert!(host.process("daemon").is_alive());
-    host.run("lockctl run k --occurrence 1 -- false", 0);
+    host.run("lockctl run k --local --occurrence 1 -- false", 0);
 }
 
 #[test]
@@ -26,7 +27,7 @@ fn run_fails_if_its_helpers_are_cut_short() {
     for limit in ["--at-most 10s", ""] {
         let host = Host::new();
         let mut holder =
-            host.start(&format!("exec lockctl run k --occurrence 1 {limit} {LEAVES_TWO}"));
+            host.start(&format!("exec lockctl run k --local --occurrence 1 {limit} {LEAVES_TWO}"));
         if limit.is_empty() {
             holder.wait_for("left running");
             holder.process().signal(SIGTERM);
@@ -37,7 +38,10 @@ fn run_fails_if_its_helpers_are_cut_short() {
         assert!(holder.output().contains("background processes"));
         assert_eq!(host.processes(), [host.process("daemon")]);
         // Only a run that a signal has stopped is worth repeating.
-        host.run("lockctl run k --occurrence 1 -c 'exit 3'", if limit.is_empty() { 3 } else { 76 });
+        host.run(
+            "lockctl run k --local --occurrence 1 -c 'exit 3'",
+            if limit.is_empty() { 3 } else { 76 },
+        );
     }
 }
 
