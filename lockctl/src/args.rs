@@ -18,9 +18,9 @@ use crate::status::{ResetArgs, StatusArgs};
 /// Locks can be kept in Redis, PostgreSQL, MySQL, MariaDB, etcd, Kubernetes, DynamoDB, S3, Azure
 /// Blob Storage, Google Cloud Storage or a SQLite file.
 ///
-/// The store is selected by `--url`, `--provider` or the variable `LOCK_DEFAULT`. Otherwise, locks
-/// are kept in `~/.local/state/lockctl/locks.db`, which only excludes this user's processes on this
-/// host. That takes `--local` wherever another store was probably meant.
+/// The store is selected by `--url`, `--provider`, `--config` or the variable `LOCK_DEFAULT`.
+/// Otherwise, locks are kept in `~/.local/state/lockctl/locks.db`, which only excludes this user's
+/// processes on this host. That takes `--local` wherever another store was probably meant.
 ///
 /// A command and its descendants are ended before its lease expires, with SIGTERM and then SIGKILL.
 /// A paused host or a revoked lock can still cause an overlap, so have the command send
@@ -75,6 +75,13 @@ pub(crate) struct StoreArgs {
     /// The URL can also be kept in a file that `LOCK_<NAME>_URL_FILE` names.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "NAME")]
     pub(crate) provider: Option<String>,
+    /// Read the providers from this TOML file, which a service can share.
+    ///
+    /// The settings are at the top level or under `[locks]`, and `LOCK_*` variables override them.
+    /// The provider is the one that `--provider`, `LOCK_DEFAULT` or the file's `default` names, or
+    /// else the only one. The local file is never used.
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
     /// Use this user's local file, even if other stores are configured.
     ///
     /// Unless another store is selected, this is required for `lead`, `cron`, `--once-per`,
@@ -88,6 +95,13 @@ pub(crate) struct StoreArgs {
     /// With the default, a renewal that takes longer is retried, but its response still counts.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "TIME", value_parser = positive_time)]
     pub(crate) request_timeout: Option<Duration>,
+}
+
+impl StoreArgs {
+    /// Returns whether an option selects a store other than the local file.
+    pub(crate) fn names_a_store(&self) -> bool {
+        self.url.is_some() || self.provider.is_some() || self.config.is_some()
+    }
 }
 
 // Only the arguments of the selected subcommand are built. A doc comment on a struct of arguments
@@ -133,13 +147,13 @@ pub(crate) enum Command {
     /// Renew a lock taken with `acquire`.
     ///
     /// The token file remembers its provider or local file, so `LOCK_DEFAULT` is ignored. Only
-    /// `--url` has to be repeated.
+    /// `--url` and `--config` have to be repeated.
     Renew(RenewArgs),
     /// Release a lock taken with `acquire`, or revoke another owner's with `--force`.
     ///
     /// A token file remembers its provider or local file, so `LOCK_DEFAULT` is ignored. Only
-    /// `--url` has to be repeated. If the provider's URL or the Kubernetes context has changed and
-    /// the lock is not found there, this fails and keeps the file.
+    /// `--url` and `--config` have to be repeated. If the provider's URL or the Kubernetes context
+    /// has changed and the lock is not found there, this fails and keeps the file.
     Release(ReleaseArgs),
     /// Show who holds a key. Exits with 1 if it is free.
     Inspect(KeyArgs),

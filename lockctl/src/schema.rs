@@ -21,10 +21,9 @@ pub(crate) fn print(store: &StoreArgs, args: &SchemaArgs, json: bool) -> Result<
 
 /// Returns the SQL for the database that the arguments name, or for the store that they select.
 fn requested_sql(store: &StoreArgs, args: &SchemaArgs) -> Result<String> {
-    let is_selected = store.url.is_some() || store.provider.is_some();
     let schema = args.schema.as_deref();
 
-    match args.database.filter(|_| !is_selected) {
+    match args.database.filter(|_| !store.names_a_store()) {
         Some(Database::Postgres) if schema.is_none() => {
             let default = Store::from_default()?;
             let default_schema = default.as_ref().and_then(|store| store.option("schema"));

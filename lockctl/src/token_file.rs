@@ -67,8 +67,8 @@ impl Token {
     pub(crate) fn select_store(&self, args: &StoreArgs, path: &Path) -> Result<Store> {
         Store::recall(args, &self.store, self.location.as_deref())?.ok_or_else(|| {
             Failure::usage(format!(
-                "the token file {} belongs to another store ({}); pass the same `--url` or \
-                 `--provider` as to `acquire`",
+                "the token file {} belongs to another store ({}); pass the same `--url`, \
+                 `--provider` or `--config` as to `acquire`",
                 path.display(),
                 self.location.as_ref().unwrap_or(&self.store)
             ))

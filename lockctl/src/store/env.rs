@@ -57,8 +57,8 @@ pub(super) fn has_url(prefix: &str) -> bool {
     ["url", "url_file"].iter().any(|suffix| value_of(&format!("{prefix}{suffix}")).is_some())
 }
 
-/// Returns a provider's normalized name and its configuration. `origin` is what asked for it.
-pub(super) fn provider(given: &str, origin: &str) -> Result<(String, ProviderConfig)> {
+/// Returns a provider's name as the library spells it. `origin` is what asked for it.
+pub(super) fn normalize(given: &str, origin: &str) -> Result<String> {
     let name = given.to_lowercase().replace('-', "_");
     // Anything else may be a URL with a password, so it is not repeated.
     if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
@@ -67,13 +67,19 @@ pub(super) fn provider(given: &str, origin: &str) -> Result<(String, ProviderCon
              `--url`"
         )));
     }
+    Ok(name)
+}
 
+/// Returns a provider's normalized name and its configuration. `origin` is what asked for it.
+pub(super) fn provider(given: &str, origin: &str) -> Result<(String, ProviderConfig)> {
+    let name = normalize(given, origin)?;
     let names = provider_names();
     let config = LocksConfig::from_vars(variables_of(&name, &names)?)?;
     match config.get(&name) {
         Some(provider) => Ok((name, provider.clone())),
         None => Err(Failure::config(format!(
-            "{origin} names the provider `{name}`, but LOCK_{}_URL is not set; available: {}",
+            "{origin} names the provider `{name}`, but LOCK_{}_URL is not set, and there is no \
+             `--config`; available: {}",
             name.to_uppercase(),
             listed(&names)
         ))),

@@ -36,11 +36,11 @@ pub(super) fn check(purpose: Purpose<'_>) -> Result<()> {
         ),
         _ if is_enclosed_by_another_store() => (
             "the enclosing lockctl's is not inherited".into(),
-            "repeat its `--url` or `--provider`".into(),
+            "repeat its `--url`, `--provider` or `--config`".into(),
         ),
         Purpose::Hosts => (
             "the local file does not exclude other hosts".into(),
-            "pass `--url` or `--provider`".into(),
+            "pass `--url`, `--provider` or `--config`".into(),
         ),
         Purpose::Lock(key) if key.starts_with('/') => (
             "a path is only a name here, which does not exclude other users".into(),

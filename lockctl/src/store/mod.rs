@@ -1,5 +1,6 @@
 //! Selecting the store, and connecting to it.
 
+mod config;
 mod env;
 mod fallback;
 mod local;
@@ -49,7 +50,7 @@ impl Store {
 
     /// Like [`select`](Self::select), but also fails if the local file cannot serve the purpose.
     pub(crate) fn select_for(args: &StoreArgs, purpose: Purpose<'_>) -> Result<Self> {
-        let store = match Self::from_args(args)? {
+        let store = match Self::from_args(args, None)? {
             Some(store) => store,
             None => match Self::from_default()? {
                 Some(store) => store,
@@ -73,14 +74,14 @@ impl Store {
         label: &str,
         location: Option<&str>,
     ) -> Result<Option<Self>> {
-        let store = if label == LOCAL_LABEL && args.url.is_none() && args.provider.is_none() {
+        let name = label.strip_prefix("provider ");
+        let store = if label == LOCAL_LABEL && !args.names_a_store() {
             let recorded = location.map(PathBuf::from).filter(|path| path.is_file());
             Some(Self::local(recorded.map_or_else(local::path, Ok)?))
-        } else if let Some(store) = Self::from_args(args)? {
+        } else if let Some(store) = Self::from_args(args, name)? {
             // A URL's label changes with its password, but its location does not.
             (store.has_label(label) || location.is_some_and(|it| store.is_at(it))).then_some(store)
         } else {
-            let name = label.strip_prefix("provider ");
             name.map(|name| Self::provider(name, "the token file")).transpose()?
         };
         Ok(store.map(|store| store.with_args(args)))
@@ -96,7 +97,12 @@ impl Store {
         env::default_name().map(|name| Self::provider(&name, "LOCK_DEFAULT")).transpose()
     }
 
-    fn from_args(args: &StoreArgs) -> Result<Option<Self>> {
+    /// `recalled` is the provider of a token file, which replaces a configuration's default.
+    fn from_args(args: &StoreArgs, recalled: Option<&str>) -> Result<Option<Self>> {
+        if let Some(path) = &args.config {
+            return Self::from_config(path, args, recalled).map(Some);
+        }
+
         // clap would miss a conflict between options before and after the subcommand.
         Ok(Some(match (&args.url, &args.provider, args.local) {
             (None, None, false) => return Ok(None),
@@ -111,10 +117,31 @@ impl Store {
         }))
     }
 
+    fn from_config(path: &Path, args: &StoreArgs, recalled: Option<&str>) -> Result<Self> {
+        if args.url.is_some() || args.local {
+            return Err(Failure::usage("use only one of `--url`, `--config` and `--local`"));
+        }
+
+        let (name, config) = match &args.provider {
+            Some(given) => config::provider(path, Some(given), "`--provider`")?,
+            None => config::provider(path, recalled, "the token file")?,
+        };
+        let source = match env::has_url(&format!("{name}_")) {
+            true => env::url_variable(&name),
+            false => path.display().to_string(),
+        };
+        Self::configured(&name, name.clone(), config, &source)
+    }
+
     fn provider(given: &str, origin: &str) -> Result<Self> {
         let (name, config) = env::provider(given, origin)?;
-        let origin = format!("the provider `{name}` (from {})", env::url_variable(&name));
-        let url = Url::parse(config.url(), &origin)?;
+        let source = env::url_variable(&name);
+        Self::configured(given, name, config, &source)
+    }
+
+    /// `given` is the name as the user wrote it, and `source` is where the URL came from.
+    fn configured(given: &str, name: String, config: ProviderConfig, source: &str) -> Result<Self> {
+        let url = Url::parse(config.url(), &format!("the provider `{name}` (from {source})"))?;
         let label = format!("provider {}", given.to_lowercase());
         let config = Box::new(config);
         Ok(Self { source: Source::Provider { name, url, config }, label, request_timeout: None })

@@ -8,6 +8,7 @@
 )]
 
 mod arguments;
+mod config_files;
 mod diagnoses;
 mod locks;
 mod migrate;

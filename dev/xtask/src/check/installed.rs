@@ -9,7 +9,7 @@ use crate::run::{Result, cargo, output};
 
 /// The features that the dependencies of `lockctl` have only in a workspace build, and that it
 /// works without. Many come with the cloud stores. Nothing that concerns TLS may be added.
-const ONLY_IN_THE_WORKSPACE: [(&str, &str); 30] = [
+const ONLY_IN_THE_WORKSPACE: [(&str, &str); 29] = [
     ("der", "pem zeroize"),
     ("digest", "const-oid oid"),
     ("either", "use_std"),
@@ -24,10 +24,9 @@ const ONLY_IN_THE_WORKSPACE: [(&str, &str); 30] = [
     // The facade's `tls-no-provider` only forwards what its `tls` enables as well.
     (
         "leasehold",
-        "serde sqlx08 sqlx09 testkit-mocks testkit-processes testkit-proptest tls-no-provider",
+        "sqlx08 sqlx09 testkit-mocks testkit-processes testkit-proptest tls-no-provider",
     ),
     ("leasehold", "azure dynamodb gcs metrics s3"),
-    ("lock-core", "serde"),
     ("lock-kubernetes", "default"),
     ("lock-postgres", "sqlx08 sqlx09"),
     ("lock-testkit", "internals mocks processes proptest"),
