@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::end::{Failure, Result};
-use crate::show::is_marker;
+use crate::show::{MAX_AGE, is_marker};
 use crate::store::Store;
 use crate::{drain, say, text};
 
@@ -167,6 +167,7 @@ async fn try_lock(
 ) -> leasehold::Result<Vec<Finding>> {
     let mut times = Vec::new();
     let mut skew = None;
+    let can_inspect = locks.capabilities().has(Capability::Inspect);
     let wall_time =
         || locks.clock().wall_time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
 
@@ -182,8 +183,8 @@ async fn try_lock(
 
         // A fencing token is read as the store's time in microseconds. The exception is a store
         // that records the holder's time, since it has no clock of its own to put into tokens.
-        let has_no_clock =
-            locks.inspect(key).await?.holder().and_then(Holder::acquired_at).is_some();
+        let has_no_clock = !can_inspect
+            || locks.inspect(key).await?.holder().and_then(Holder::acquired_at).is_some();
         let timestamp = guard.fencing_token().filter(|_| !has_no_clock);
         let store_time = timestamp.map(|token| Duration::from_micros(token.as_u64()));
         // The store read its clock at some point during the acquisition.
@@ -192,10 +193,13 @@ async fn try_lock(
         guard.release().await?;
     }
 
+    let inspected = if can_inspect { ", inspected" } else { "" };
     let mut findings = vec![
-        Finding::fine("locks can be acquired, renewed, inspected and released"),
+        Finding::fine(format!("locks can be acquired, renewed{inspected} and released")),
         judge_latency(locks, &mut times),
     ];
+    // Another party's store may count its tokens instead.
+    let skew = skew.filter(|skew| *skew < MAX_AGE);
     findings.extend(skew.map(|skew| judge_skew(locks, skew, is_cluster)));
     Ok(findings)
 }
@@ -355,6 +359,13 @@ mod tests {
             let finding = clock_finding(SECOND * 13 / 2, &Faults::new(), is_cluster).await;
             assert!(finding.ends_with("differs from this host's by 6 s"), "{finding}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn counted_tokens_are_not_clock_skew() {
+        let is_cluster = false;
+        let finding = clock_finding(5 * MAX_AGE, &Faults::new(), is_cluster).await;
+        assert!(!finding.contains("clock"), "{finding}");
     }
 
     async fn waiting_advice(faults: &Faults) -> Option<String> {

@@ -1,6 +1,7 @@
 //! The help, the man page and the shell completions.
 
 use std::io::{self, Write as _, stderr};
+use std::path::PathBuf;
 
 use clap::CommandFactory as _;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -53,7 +54,10 @@ pub(crate) fn explain(error: &clap::Error) -> Result<u8> {
 /// `lockctl completions`
 pub(crate) fn completions(shell: Shell) -> Result<u8> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "lockctl", &mut script);
+    // A backend's own build has another name.
+    let path = std::env::args_os().next().map(PathBuf::from);
+    let name = path.as_ref().and_then(|path| path.file_name()?.to_str()).unwrap_or("lockctl");
+    clap_complete::generate(shell, &mut Cli::command(), name, &mut script);
     say::raw(&script);
     Ok(0)
 }

@@ -208,7 +208,7 @@ fn build(locks: &LockClient, args: &RunArgs, due: Option<&Due>, patience: Patien
     let mut job = Job::builder(locks, &*args.key)
         .at_least(args.job.at_least.unwrap_or_default())
         .wait_at_most(patience.left())
-        .note(note(&args.lock, getpid()))
+        .note(note(locks, &args.lock, getpid()))
         // This sets only the grace period, since the supervisor handles signals.
         .cancelled_by(CancellationToken::new(), LIBRARY_GRACE);
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use leasehold::{Acquire, Error, Fairness, LockClient, LockGuard};
+use leasehold::{Acquire, Capability, Error, Fairness, LockClient, LockGuard};
 use rustix::process::{Pid, getpid, getppid};
 use serde_json::json;
 
@@ -30,9 +30,13 @@ impl WaitArgs {
     }
 }
 
-/// Returns the holder's note, which by default names the user, the host and `process`.
-pub(crate) fn note(args: &LockArgs, process: Pid) -> String {
+/// Returns the holder's note, which by default names the user, the host and `process`. It is empty
+/// by default if the store cannot keep one.
+pub(crate) fn note(locks: &LockClient, args: &LockArgs, process: Pid) -> String {
     args.note.clone().unwrap_or_else(|| {
+        if !locks.capabilities().has(Capability::Metadata) {
+            return String::new();
+        }
         let user = std::env::var("USER").or_else(|_| std::env::var("LOGNAME"));
         let user = user.map_or_else(|_| String::new(), |user| format!("{user}@"));
         let system = rustix::system::uname();
@@ -54,7 +58,7 @@ pub(crate) fn describe(
         None => locks.lock(key),
     };
 
-    acquire = acquire.metadata(note(lock, getpid()));
+    acquire = acquire.metadata(note(locks, lock, getpid()));
     if let Some(fairness) = wait.fairness {
         acquire = acquire.fairness(match fairness {
             Fair::Turns => Fairness::Turns,
@@ -89,7 +93,7 @@ pub(crate) async fn acquire(store: &Store, args: &AcquireArgs, json: bool) -> Re
     let acquire = describe(&locks, &args.key, &args.lock, &args.wait)?.owner_token(owner);
     let acquire = patience.shorten(&args.wait, acquire).no_renewal();
     // This process is about to exit, so the note names the script that called it.
-    let acquire = acquire.metadata(note(&args.lock, getppid().unwrap_or_else(getpid)));
+    let acquire = acquire.metadata(note(&locks, &args.lock, getppid().unwrap_or_else(getpid)));
 
     let signals = Signals::new()?;
 

@@ -51,7 +51,7 @@ pub(crate) async fn lead(store: &Store, args: &LeadArgs) -> Result<u8> {
     let supervisor = Supervisor::new(store, &args.key, &args.command, Limits::default())?;
     let lead = async |locks: &LockClient| {
         let mut acquire =
-            locks.lock(&*args.key).wait_forever().metadata(note(&args.lock, getpid()));
+            locks.lock(&*args.key).wait_forever().metadata(note(locks, &args.lock, getpid()));
         if let Some(ttl) = args.lock.ttl {
             acquire = acquire.ttl(ttl);
         }

@@ -54,9 +54,13 @@ pub(crate) async fn status(store: &Store, args: &StatusArgs, json: bool) -> Resu
     let locks = store.connect_existing().await?;
     let key = &args.key;
     let status = job(&locks, key)?.status().await?;
-    let holder = locks.inspect(key).await?.holder().cloned();
+    let holder_of = async |key: &str| match locks.inspect(key).await {
+        Err(error) if error.is_unsupported() => Ok(None),
+        found => found.map(|found| found.holder().cloned()),
+    };
+    let holder = holder_of(key).await?;
     let pause = match holder {
-        None => locks.inspect(format!("{key}/pause")).await?.holder().and_then(Holder::remaining),
+        None => holder_of(&format!("{key}/pause")).await?.as_ref().and_then(Holder::remaining),
         Some(_) => None,
     };
 

@@ -27,8 +27,8 @@ pub(crate) fn check() -> Result<String> {
 
     let exists = |object: String| output(command(&format!("git cat-file -e {object}"))).is_ok();
     let tool = tools::from_crates_io("cargo-semver-checks")?;
-    let mut others = manifest::libraries()?;
-    others.retain(|name| name != FACADE && exists(format!("{commit}:{name}/Cargo.toml")));
+    let mut others = manifest::published()?;
+    others.retain(|name| name != FACADE && exists(format!("{commit}:{name}/src/lib.rs")));
     let outcomes = [
         compare(&tool, commit, &others, "--all-features"),
         // The facade's features add only re-exports, which the tool cannot follow. They would also

@@ -41,9 +41,10 @@ pub(crate) fn published() -> Result<Vec<String>> {
     members_where(Member::is_published)
 }
 
-/// Lists the published members that are libraries.
+/// Lists the published members that are only libraries. That leaves out `lockctl`, which needs Unix
+/// and is not part of the facade.
 pub(crate) fn libraries() -> Result<Vec<String>> {
-    members_where(|member| member.is_published() && member.targets("lib").next().is_some())
+    members_where(|member| member.is_published() && member.targets("bin").next().is_none())
 }
 
 /// Lists the members that have an integration test with this name.

@@ -118,6 +118,7 @@ mod tests {
         assert!(root.contains("lock-core = { path = \"lock-core\", version = \"=9.8.7\" }"));
         assert!(root.contains("lock-etcd = { path = \"lock-etcd\", version = \"9.8.7\" }"));
         assert!(files["examples/backend/Cargo.toml"].contains("\nlock-core = \"9.8\"\n"));
+        assert!(files["examples/backend/Cargo.toml"].contains("\nlockctl = { version = \"9.8\","));
         assert!(files["lock-redis/Cargo.toml"].contains("\nrepository.workspace = true\n"));
         assert!(files["lockctl/Cargo.toml"].contains("\n[profile.release]\nopt-level = \"s\"\n"));
     }

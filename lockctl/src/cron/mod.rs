@@ -273,7 +273,7 @@ impl CronArgs {
         }
 
         let mut job = Job::builder(locks, &*self.key)
-            .note(note(&self.lock, getpid()))
+            .note(note(locks, &self.lock, getpid()))
             .cancelled_by(shutdown, LIBRARY_GRACE)
             .attempts(self.attempts)
             .backoff(self.backoff, max_backoff)

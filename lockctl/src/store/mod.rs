@@ -8,7 +8,7 @@ mod url;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use leasehold::backend::Finding;
@@ -304,23 +304,17 @@ impl fmt::Display for Store {
     }
 }
 
-/// The schemes that a default build lacks, their features, and whether this build has them.
-const CLOUDS: [(&str, &str, bool); 4] = [
-    ("az", "azure", cfg!(feature = "azure")),
-    ("dynamodb", "dynamodb", cfg!(feature = "dynamodb")),
-    ("gs", "gcs", cfg!(feature = "gcs")),
-    ("s3", "s3", cfg!(feature = "s3")),
-];
+/// The stores that this program knows.
+static REGISTRY: OnceLock<ProviderRegistry> = OnceLock::new();
 
-fn registry() -> ProviderRegistry {
-    let reason = "its locks would not exclude any other process; use `sqlite:///path` on one host";
-    let registry = leasehold::registry().disable(&["memory"], reason);
-    let missing = CLOUDS.into_iter().filter(|(.., is_enabled)| !is_enabled);
-    missing.fold(registry, |registry, (scheme, feature, _)| {
-        let reason = format!(
-            "this program was built without the `{feature}` feature; use a release binary, or add \
-             `--features {feature}` to `cargo install`"
-        );
-        registry.disable(&[scheme], &reason)
-    })
+pub(crate) fn set_registry(registry: ProviderRegistry) {
+    let mut reason = "its locks would not exclude any other process".to_owned();
+    if registry.schemes().any(|scheme| scheme == "sqlite") {
+        reason += "; use `sqlite:///path` on one host";
+    }
+    let _ = REGISTRY.set(registry.disable(&["memory"], &reason));
+}
+
+fn registry() -> &'static ProviderRegistry {
+    REGISTRY.get_or_init(ProviderRegistry::new)
 }

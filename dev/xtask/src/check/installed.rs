@@ -22,10 +22,7 @@ const ONLY_IN_THE_WORKSPACE: [(&str, &str); 29] = [
     ("hyper", "server"),
     ("hyper-util", "server service"),
     // The facade's `tls-no-provider` only forwards what its `tls` enables as well.
-    (
-        "leasehold",
-        "sqlx08 sqlx09 testkit-mocks testkit-processes testkit-proptest tls-no-provider",
-    ),
+    ("leasehold", "sqlx08 sqlx09 testkit-mocks testkit-processes testkit-proptest tls-no-provider"),
     ("leasehold", "azure dynamodb gcs metrics s3"),
     ("lock-kubernetes", "default"),
     ("lock-postgres", "sqlx08 sqlx09"),
