@@ -4,8 +4,9 @@
 
 use crate::backend::Grant;
 pub use crate::client::{
-    Host, as_work, check_seen_loss, has_task_panicked, is_fully_renewed, jitter, limit_renewals,
-    release_after_work, run_on_host, run_work, set_host, spawn_before_drain, wait_for_undos,
+    Host, as_work, check_seen_loss, has_default_metadata, has_task_panicked, is_fully_renewed,
+    jitter, limit_renewals, release_after_work, run_on_host, run_work, set_host,
+    spawn_before_drain, wait_for_undos,
 };
 
 /// Returns whether a grant is [marked as repeated](Grant::with_repeated).

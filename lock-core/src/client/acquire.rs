@@ -53,7 +53,7 @@ use crate::value::{LockKey, Metadata, OwnerToken};
 /// | [`cancelled_by`](Self::cancelled_by) | none | A token that cancels the wait, and the work passed to `run`. |
 /// | [`grace`](Self::grace) | none | How long `run` gives the work to finish once it must stop. |
 /// | [`standby`](Self::standby) | off | Marks a long wait as normal, so that alerts can ignore it. |
-/// | [`metadata`](Self::metadata) | none | Up to 4,096 bytes that are shown to anyone who inspects the key. |
+/// | [`metadata`](Self::metadata) | the [client's](crate::ClientBuilder::metadata), or none | Up to 4,096 bytes that are shown to anyone who inspects the key. |
 /// | [`owner_token`](Self::owner_token) | random | The secret that identifies this acquisition. Never use one for two acquisitions. |
 ///
 /// A [`ClientBuilder`](crate::ClientBuilder) can change the defaults for the TTL, the wait, the
@@ -148,7 +148,7 @@ impl Acquire {
             key,
             mode,
             owner: None,
-            metadata: Ok(Metadata::default()),
+            metadata: Ok(client.metadata.clone().unwrap_or_default()),
             holding: HoldSettings {
                 renewal_queues: Arc::clone(&client.renewal_queues),
                 max_hold: None,

@@ -14,7 +14,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::fairness::Fairness;
 use crate::observe::{Observer, Reporter, Source};
 use crate::retry::RetryStrategy;
-use crate::value::OwnerToken;
+use crate::value::{Metadata, OwnerToken};
 
 /// A builder for a [`LockClient`].
 ///
@@ -45,6 +45,7 @@ pub struct ClientBuilder {
     unavailable_after: Option<Duration>,
     stop_margin: Option<Duration>,
     clock_drift: Option<f64>,
+    metadata: Option<Result<Metadata>>,
     defaults: Defaults,
 }
 
@@ -98,6 +99,9 @@ impl LockClient {
         let provider_name = Arc::clone(provider.info().name_arc());
         let source = Arc::new(Source::new(provider_name, name));
 
+        let has_metadata = provider.info().declared().has(Capability::Metadata);
+        let metadata = builder.metadata.and_then(Result::ok).filter(|_| has_metadata);
+
         let default_timeout = provider.info().request_timeout();
         let default_timeout = default_timeout.unwrap_or(Self::DEFAULT_REQUEST_TIMEOUT);
         let has_allowances = provider.info().has_allowances();
@@ -130,6 +134,7 @@ impl LockClient {
             }),
             renewal_queues: Arc::default(),
             defaults: builder.defaults,
+            metadata,
             host: None,
         }
     }
@@ -147,6 +152,7 @@ impl ClientBuilder {
             unavailable_after: None,
             stop_margin: None,
             clock_drift: None,
+            metadata: None,
             defaults: Defaults {
                 ttl: LockClient::DEFAULT_TTL,
                 wait: Wait::AtMost(LockClient::DEFAULT_WAIT),
@@ -186,6 +192,40 @@ impl ClientBuilder {
     /// Sets the default [`Fairness`] for this client's acquisitions.
     pub fn fairness(mut self, fairness: Fairness) -> Self {
         self.defaults.fairness = Some(fairness);
+        self
+    }
+
+    /// Sets the default [metadata](crate::Acquire::metadata), which names the holder of this
+    /// client's locks to anyone who inspects them.
+    ///
+    /// It is ignored if the store lacks [`Capability::Metadata`]. The recipes' markers, elections
+    /// and `Responses` keep their own metadata, and so does a job that has a note.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use lock_core::LockClient;
+    /// # use lock_memory::MemoryProvider;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    /// # let store = MemoryProvider::new();
+    /// let host = std::env::var("HOSTNAME").unwrap_or_default();
+    /// let holder = format!("billing@{host}:{}", std::process::id());
+    /// let locks = LockClient::builder(store).metadata(holder).build()?;
+    ///
+    /// let _guard = locks.lock("invoice/42").acquire().await?;
+    /// let occupancy = locks.inspect("invoice/42").await?;
+    /// assert!(occupancy.holder().unwrap().metadata().to_string().starts_with("billing@"));
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[doc(alias = "note")]
+    pub fn metadata<M>(mut self, metadata: M) -> Self
+    where
+        M: TryInto<Metadata>,
+        Error: From<M::Error>,
+    {
+        self.metadata = Some(metadata.try_into().map_err(Error::from));
         self
     }
 
@@ -416,7 +456,7 @@ impl ClientBuilder {
     /// | kind | when |
     /// |---|---|
     /// | [`ErrorKind::Unsupported`] | the provider lacks a required capability, or the queue that the fairness setting needs |
-    /// | [`ErrorKind::Invalid`] | the default TTL is zero, shorter than the safety margins, or not supported by the provider |
+    /// | [`ErrorKind::Invalid`] | the default TTL is zero, shorter than the safety margins, or not supported by the provider, or the metadata is too long |
     /// | [`ErrorKind::Misconfigured`] | the request timeout is zero, the clock drift is out of range, or the observer thread could not be started |
     pub fn build(self) -> Result<LockClient> {
         let info = self.provider.info();
@@ -425,6 +465,7 @@ impl ClientBuilder {
             capabilities.require(info.name(), self.needed.iter().copied())?;
             self.defaults.fairness(capabilities.has(Capability::Queue), &*self.provider)?;
         }
+        self.metadata.clone().transpose()?;
         let margins = Margins::new(self.clock_drift, self.stop_margin)?;
         check_default_ttl(margins, self.defaults.ttl, info)?;
         if self.request_timeout == Some(Duration::ZERO) {

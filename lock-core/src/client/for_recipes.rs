@@ -15,6 +15,11 @@ pub fn jitter(locks: &LockClient) -> f64 {
     locks.engine.jitter.fraction()
 }
 
+/// Returns whether the client names the holder of its locks.
+pub fn has_default_metadata(locks: &LockClient) -> bool {
+    locks.metadata.is_some()
+}
+
 /// Returns whether the lease lasts for its whole TTL, because no shorter renewal can still arrive.
 pub fn is_fully_renewed(lease: &Lease) -> bool {
     !lease.hold.may_be_shortened()

@@ -12,7 +12,7 @@ use crate::engine::Engine;
 use crate::error::{Error, Operation, Result};
 use crate::holding::RenewalQueues;
 use crate::observe::{Counts, Event, EventKind, RecipeEvent};
-use crate::value::{LockKey, OwnerToken};
+use crate::value::{LockKey, Metadata, OwnerToken};
 
 /// A client for acquiring distributed locks in one store.
 ///
@@ -77,6 +77,8 @@ pub struct LockClient {
     pub(super) engine: Arc<Engine>,
     pub(super) renewal_queues: Arc<RenewalQueues>,
     pub(super) defaults: Defaults,
+    /// The default metadata, if one is set and the store can keep it.
+    pub(super) metadata: Option<Metadata>,
     /// Set only by the test kit's search.
     pub(super) host: Option<Arc<dyn Host>>,
 }

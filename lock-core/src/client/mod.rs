@@ -19,7 +19,9 @@ mod work;
 
 pub use acquire::Acquire;
 pub use builder::ClientBuilder;
-pub use for_recipes::{is_fully_renewed, jitter, spawn_before_drain, wait_for_undos};
+pub use for_recipes::{
+    has_default_metadata, is_fully_renewed, jitter, spawn_before_drain, wait_for_undos,
+};
 pub use guard::LockGuard;
 pub use host::{Host, run_on_host, set_host};
 pub use lease::Lease;

@@ -64,8 +64,8 @@ impl LockClient {
     /// Takes over the lock that a [`Ticket`] stands for, unless the ticket has been used.
     ///
     /// The caller becomes a new owner with a larger fencing token, and the key is not free in
-    /// between (guarantee H1). The lease has the ticket's TTL and no metadata, and is renewed
-    /// in the background.
+    /// between (guarantee H1). The lease has the ticket's TTL and this client's
+    /// [metadata](crate::ClientBuilder::metadata), and is renewed in the background.
     ///
     /// This client must use the same store and prefix as the one that made the ticket.
     ///
