@@ -14,7 +14,7 @@ use lock_core::{FencedValue, Lease, LockClient, Result, ValueSnapshot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-pub(crate) use self::entry::Entry;
+pub(crate) use self::entry::{Entry, this_process};
 use crate::stored::{self, FORMAT};
 
 const KIND: &str = "job";

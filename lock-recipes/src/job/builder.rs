@@ -2,13 +2,14 @@
 
 use std::time::{Duration, SystemTime};
 
+use lock_core::__client::has_default_metadata;
 use lock_core::{
     Acquire, CancellationToken, Capability, Error, ErrorKind, LockClient, LockKey, Metadata, Result,
 };
 
 use super::{Job, with_clock_margin};
 use crate::markers::{Marker, as_marker, check_ttl, max_ttl};
-use crate::record::{RECORD_TTL, unix_millis};
+use crate::record::{RECORD_TTL, this_process, unix_millis};
 use crate::serve::{CatchUp, Policy};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -73,8 +74,17 @@ pub struct JobBuilder {
 
 impl JobBuilder {
     pub(super) fn new(locks: &LockClient, name: String) -> Self {
+        // A store that brings its own clock is in memory or simulated, and must behave the same in
+        // every run.
+        let is_real = locks.info().clock().is_none();
+        let has_metadata = locks.capabilities().has(Capability::Metadata);
+        let mut lock = locks.lock(&*name);
+        if is_real && has_metadata && !has_default_metadata(locks) {
+            lock = lock.metadata(this_process());
+        }
+
         Self {
-            lock: locks.lock(&*name),
+            lock,
             locks: locks.clone(),
             name,
             remember: None,
@@ -165,6 +175,9 @@ impl JobBuilder {
 
     /// Sets the [metadata](Acquire::metadata) of the job's lock, which also identifies this replica
     /// in the job's [status](Job::status).
+    ///
+    /// The default is the [client's](lock_core::ClientBuilder::metadata), or else `host:pid`. The
+    /// latter is left out of the lock on the memory store, so that tests repeat exactly.
     #[doc(alias = "metadata")]
     pub fn note<M>(mut self, note: M) -> Self
     where

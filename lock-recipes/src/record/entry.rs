@@ -10,6 +10,11 @@ use crate::stored::truncated;
 /// The error of an attempt that was found running after its lock had gone.
 const CRASHED: &str = "the replica crashed or lost the lock";
 
+/// Names this replica, unless the user has chosen a name.
+pub(crate) fn this_process() -> String {
+    format!("{}:{}", gethostname::gethostname().to_string_lossy(), std::process::id())
+}
+
 /// One attempt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -29,9 +34,7 @@ impl Entry {
     pub(crate) fn start(lease: &Lease, occurrence: Option<String>, now: Millis) -> Self {
         let runner = match lease.metadata().filter(|note| !note.is_empty()) {
             Some(note) => String::from_utf8_lossy(note.as_bytes()).into_owned(),
-            None => {
-                format!("{}:{}", gethostname::gethostname().to_string_lossy(), std::process::id())
-            }
+            None => this_process(),
         };
         let runner = Some(truncated(runner, MAX_TEXT));
         let started = Some(now);

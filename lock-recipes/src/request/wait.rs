@@ -172,7 +172,7 @@ impl JobRequest {
         if (has_expired || progress.free_polls > UNHEARD_POLLS) && self.withdraw().await? {
             let message = format!(
                 "no replica of the job `{}` took up the request, so it was withdrawn; check that \
-                 one is running, accepts requests and may read the key `{}`",
+                 one is running, was built with `accept_requests`, and may read the key `{}`",
                 job.name,
                 job.control_key()
             );

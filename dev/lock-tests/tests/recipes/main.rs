@@ -10,6 +10,7 @@
 mod closures;
 mod exits;
 mod failed_work;
+mod holders;
 mod interruptions;
 mod large_sets;
 mod named_occurrences;
