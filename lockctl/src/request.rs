@@ -204,7 +204,10 @@ fn refusal(error: Error) -> Failure {
 /// Returns the failure for a wait, which times out if no replica takes up the request.
 fn failed_wait(error: Error) -> Failure {
     match error.kind() {
-        ErrorKind::TimedOut => Failure::new(end::UNAVAILABLE, format!("{error:#}")),
+        ErrorKind::TimedOut => {
+            let advice = "`lockctl cron` accepts requests unless it has `--ignore-requests`";
+            Failure::new(end::UNAVAILABLE, format!("{error:#}; {advice}"))
+        }
         ErrorKind::Conflict => refusal(error),
         _ => {
             let mut failure = Failure::from(error);

@@ -53,7 +53,10 @@ fn request_fails_if_no_replica_listens() {
     let site = Site::new();
     let _replica = site.spawn("cron k @yearly --ignore-requests -- true");
     site.wait_for_status(|status| status["next"].is_string());
-    assert_contains(&site.lockctl("trigger k", 69), "was withdrawn");
+    let output = site.lockctl("trigger k", 69);
+    for text in ["was withdrawn", "`accept_requests`", "`--ignore-requests`"] {
+        assert_contains(&output, text);
+    }
 }
 
 #[test]
