@@ -1,4 +1,4 @@
-//! Token files that released versions wrote, with the SQLite database that holds their locks.
+//! Token files and markers that released versions wrote, with the SQLite database that holds them.
 //!
 //! `dev/compat/README.md` explains how they were recorded.
 
@@ -11,6 +11,10 @@ use std::process::Command;
 use serde_json::Value;
 
 const URL: &str = "sqlite:///proc/self/cwd/lockctl/locks.db";
+
+/// A record with an anchor expires by the wall clock, so this makes it look recent.
+const REFRESH: &str =
+    "UPDATE lock_records SET record = json_replace(record, '$.anchor.day', unixepoch() * 1000000)";
 
 /// Runs `lockctl` in `home`, checks its exit code, and returns its output.
 #[track_caller]
@@ -33,6 +37,19 @@ fn token_files_with_a_location_renew_and_release_their_locks() {
     renew_and_release("16cd0d2");
 }
 
+#[test]
+fn failed_occurrence_is_not_attempted_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = dir.path();
+    fs::create_dir(home.join("lockctl")).unwrap();
+    let database = rusqlite::Connection::open(home.join("lockctl/locks.db")).unwrap();
+    database.execute_batch(include_str!("../released/failed-occurrence.sql")).unwrap();
+    database.execute(REFRESH, []).unwrap();
+
+    lockctl(home, "--local run nightly --occurrence tonight -- true", 76);
+    lockctl(home, "--local run nightly --occurrence tomorrow -- true", 0);
+}
+
 fn renew_and_release(commit: &str) {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(commit);
     let dir = tempfile::tempdir().unwrap();
@@ -47,10 +64,7 @@ fn renew_and_release(commit: &str) {
         ("shared", "--provider jobs".to_owned(), 3000.0..=3600.0),
         ("permit", String::new(), 0.0..=30.0),
     ] {
-        // A record with an anchor expires by the wall clock, so make it look recent.
-        let refresh = "UPDATE lock_records
-            SET record = json_replace(record, '$.anchor.day', unixepoch() * 1000000)";
-        database.execute(refresh, []).unwrap();
+        database.execute(REFRESH, []).unwrap();
         fs::copy(fixture.join(format!("{key}.json")), home.join(key)).unwrap();
         lockctl(home, &format!("{store} renew {key} --token-file {key}"), 0);
 

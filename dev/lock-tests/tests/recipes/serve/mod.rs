@@ -1,5 +1,6 @@
 //! `Job::serve` on the memory store, in virtual time.
 
+mod abandoned;
 mod attempts;
 mod catching_up;
 mod data_loss;
