@@ -31,7 +31,9 @@ fn failed_job_is_paused_retried_and_resumed() {
     fs::write(site.path("repaired"), "").unwrap();
     let retried = site.json("retry k");
     assert_eq!((&retried["outcome"], &retried["attempt"]), (&json!("succeeded"), &json!(3)));
-    assert_contains(&site.lockctl("retry k", 1), "no failed occurrence");
+    // On a slow machine, further occurrences have failed before the pause.
+    let refusal = if status["failed"] == 1 { "no failed occurrence" } else { "no recent failure" };
+    assert_contains(&site.lockctl("retry k", 1), refusal);
     assert_contains(&site.lockctl("trigger k", 0), "succeeded");
     let runs = site.lines("runs", 1);
     let [first, second, third] = &runs[before.len()..] else { panic!("{runs:?}") };
