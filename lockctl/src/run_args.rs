@@ -56,7 +56,7 @@ pub(crate) enum SignalTo {
     All,
     /// Only the command, for a server that shuts down its own workers.
     Command,
-    /// Nobody, so that a job can finish within `--grace`, and its exit code decides. Not for `lead`.
+    /// Nobody, so that a job can finish within `--grace`. Not for `lead`.
     None,
 }
 

@@ -5,6 +5,7 @@
 //! `<name>/done/…` for a success.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use lock_core::{Capability, Error, Result};
 
@@ -39,7 +40,7 @@ impl Job {
             return Ok(false);
         };
         let key = self.__abandoned_key(occurrence);
-        let marker = Marker { key, ..self.marker(occurrence, Default::default()) };
+        let marker = Marker { key, ..self.marker(occurrence, Duration::ZERO) };
 
         // A probe would leave a record behind for every occurrence, such as a Kubernetes Lease.
         let found = match self.locks.capabilities().has(Capability::Inspect) {

@@ -38,7 +38,8 @@ pub(super) fn provider(
             format!("{file} defines no provider; add a table such as `[providers.jobs]`")
         }
         None => format!(
-            "{file} has no default provider; choose one with `--provider`, LOCK_DEFAULT or `default`"
+            "{file} has no default provider; choose one with `--provider`, LOCK_DEFAULT or \
+             `default`"
         ),
     };
     let names = env::listed(&config.names().map(str::to_owned).collect());
