@@ -1,7 +1,8 @@
 //! The objects under a path as a compare-and-swap register.
 
 use std::fmt;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -32,8 +33,8 @@ pub(crate) struct Objects {
     pub(crate) bucket: Arc<Bucket>,
     deferred_probe: Option<DeferredProbe>,
     stuck: Stuck,
-    warn_of_deletion: Once,
-    warn_of_versions: Once,
+    has_warned_of_deletion: AtomicBool,
+    has_warned_of_versions: AtomicBool,
 }
 
 impl Objects {
@@ -62,8 +63,8 @@ impl Objects {
             bucket: Arc::new(bucket),
             deferred_probe,
             stuck: Stuck::default(),
-            warn_of_deletion: Once::new(),
-            warn_of_versions: Once::new(),
+            has_warned_of_deletion: AtomicBool::new(false),
+            has_warned_of_versions: AtomicBool::new(false),
         })
     }
 
@@ -77,9 +78,11 @@ impl Objects {
         Ok(object.strip_prefix(LOCKS).map(str::to_owned).zip(content))
     }
 
-    fn warn(&self, once: &Once, finding: Option<Finding>) {
+    fn warn(&self, has_warned: &AtomicBool, finding: Option<Finding>) {
         let Some(Finding { what, advice: Some(advice), .. }) = finding else { return };
-        once.call_once(|| tracing::warn!(place = self.bucket.place, advice, "{what}"));
+        if !has_warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(place = self.bucket.place, advice, "{what}");
+        }
     }
 }
 
@@ -116,8 +119,8 @@ impl Register for Objects {
 
         match self.bucket.put(&object_of(name), expected, content).await? {
             Put::Written(retention) => {
-                self.warn(&self.warn_of_deletion, retention.early_deletion(new.keep));
-                self.warn(&self.warn_of_versions, retention.versioning());
+                self.warn(&self.has_warned_of_deletion, retention.early_deletion(new.keep));
+                self.warn(&self.has_warned_of_versions, retention.versioning());
                 Ok(true)
             }
             Put::Mismatch => self.stuck.record_rejection(name, expected).map(|()| false),
