@@ -36,7 +36,7 @@ impl<S: Subscriber> Layer<S> for Recorder {
         DefaultFields::new().format_fields(Writer::new(&mut line), event).unwrap();
         assert!(!line.contains("poison"), "the subscriber panics");
         if line.contains("slow") {
-            thread::sleep(TICK);
+            thread::sleep(5 * TICK);
         }
 
         drop(OUTPUT.lock());
@@ -136,9 +136,7 @@ fn drain_flushes_lines_with_their_fields_despite_a_panic() {
 
     let blocked = runtime();
     let guard = blocked.block_on(lock(in_backend).acquire()).unwrap();
-    while renewals.load(SeqCst) == 0 {
-        thread::sleep(TICK / 10);
-    }
+    block_until(|| renewals.load(SeqCst) > 0);
     blocked.block_on(client().drain());
     assert_eq!(count(r#"slow text="a" shown=b number=1 yes=true"#), 1);
     assert_eq!(count("filtered"), 0);

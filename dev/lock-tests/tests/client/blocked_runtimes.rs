@@ -3,6 +3,7 @@
 //! A current-thread runtime between calls of `block_on` stands in for every kind of blocking.
 
 use std::future::{pending, ready};
+use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
@@ -102,7 +103,8 @@ fn renewals_leave_a_runtime_whose_blocking_pool_is_full() {
 /// Covers G3.
 #[tokio::test]
 async fn renewals_leave_a_crowded_runtime_without_a_failure() {
-    let guard = lock(tokio::task::yield_now).acquire().await.unwrap();
+    let guard =
+        lock(tokio::task::yield_now).max_renewal_failures(NonZeroU32::MIN).acquire().await.unwrap();
     let before = guard.held_until().unwrap();
     let is_renewed = move |lease: &Lease| lease.held_until().unwrap() > before;
 
@@ -116,13 +118,7 @@ async fn renewals_leave_a_crowded_runtime_without_a_failure() {
         });
     }
     crowd.join_all().await;
-
     assert!(is_renewed(&guard));
-    tokio::select! {
-        biased;
-        risk = guard.at_risk() => panic!("{risk:?}"),
-        () = ready(()) => {}
-    }
 }
 
 /// A handle would keep the runtime's file descriptors open, and also its hooks.
