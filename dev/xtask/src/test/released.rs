@@ -57,7 +57,7 @@ fn assemble(release: &str, tree: &Path) -> Result {
     fs::create_dir_all(tree).map_err(failed)?;
 
     let archive = tree.with_extension("tar");
-    for (commit, paths) in [("HEAD", &[][..]), (release, &PROGRAMS)] {
+    for (commit, paths) in [("HEAD", &[":!examples"][..]), (release, &PROGRAMS)] {
         let mut git = command(&format!("git archive {commit} --output"));
         git.arg(&archive).args(paths);
         run::run(git)?;
