@@ -1,4 +1,4 @@
--- Written by PENDING at 1799214911241300
+-- Written by e5341199 at 1799214911241300
 PRAGMA journal_mode = wal;
 CREATE TABLE lock_records (
         id INTEGER PRIMARY KEY,
