@@ -67,7 +67,7 @@ fn distant_client_gets_a_place() {
 
         thread::scope(|scope| {
             scope.spawn(|| {
-                crowd.ask(ms(0), |locks| locks.lock("k")).assert_all_served("100 writers")
+                crowd.ask(ms(0), |locks| locks.lock("k")).assert_all_served("100 writers");
             });
             wait_until(|| waiting() > Some(0));
             let served = crowd.runtime.spawn(distant.lock("k").run(async |_| ()));
