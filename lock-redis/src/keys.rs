@@ -145,10 +145,14 @@ impl Keys {
         ["ends", "records"].map(|name| self.sibling([name, ""]))
     }
 
+    #[inline]
     fn sibling(&self, name: [&str; 2]) -> String {
-        let mut text = self.lock().to_owned();
-        add_sibling(&mut text, self.ends[0], name);
-        text.split_off(self.ends[0])
+        let lock = self.lock();
+        let mut text = String::with_capacity(3 * lock.len() + name[0].len() + name[1].len() + 3);
+        text.push_str(lock);
+        add_sibling(&mut text, lock.len(), name);
+        text.drain(..lock.len());
+        text
     }
 }
 
