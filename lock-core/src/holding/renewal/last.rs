@@ -3,6 +3,7 @@
 //! A renewal that took effect after the lock was resumed would reset its lease to the old TTL.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::state::Detachment;
 use crate::holding::hold::Hold;
@@ -12,11 +13,13 @@ use crate::holding::hold::Hold;
 pub(crate) struct LastRenewal<'a>(&'a Hold);
 
 impl<'a> LastRenewal<'a> {
-    /// Stops new renewals, and waits for those in flight, for up to a request timeout.
+    /// Stops new renewals, and waits for those in flight, for up to a request timeout. Nothing else
+    /// can extend the lease now, so the wait ends shortly before the lock would be lost.
     pub(crate) async fn wait(hold: &'a Hold) -> Self {
         hold.state().renewal_mut().detachment = Detachment::Waiting;
         let last_renewal = Self(hold);
-        wait_for_responses(hold).await;
+        let left = hold.stop_at().since(hold.now());
+        wait_for_responses(hold, left.saturating_sub(left / 8)).await;
         last_renewal
     }
 
@@ -27,7 +30,7 @@ impl<'a> LastRenewal<'a> {
         if hold.state().validity.awaits_response() {
             hold.renewal_queues.detached.notify_waiters();
             // Other tasks own the requests, and drop them as soon as they run.
-            wait_for_responses(hold).await;
+            wait_for_responses(hold, Duration::MAX).await;
         }
     }
 }
@@ -41,10 +44,10 @@ impl Drop for LastRenewal<'_> {
     }
 }
 
-async fn wait_for_responses(hold: &Hold) {
+async fn wait_for_responses(hold: &Hold, limit: Duration) {
     let engine = &hold.bound.engine;
     let is_done = || (!hold.state().validity.awaits_response()).then_some(Ok(()));
-    let _ = engine.limited(engine.request_timeout, hold.wait_for(is_done)).await;
+    let _ = engine.limited(limit.min(engine.request_timeout), hold.wait_for(is_done)).await;
 }
 
 /// Waits until one of these locks has been detached. Their request must then be dropped.
