@@ -94,7 +94,8 @@ impl LockClient {
     pub const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
     /// The default time for which an acquisition retries a failing backend: 5 seconds.
     ///
-    /// A wait that has found the key held [retries for longer](ClientBuilder::unavailable_after).
+    /// A wait that has found the key held
+    /// [retries for longer](crate::ClientBuilder::unavailable_after).
     pub const DEFAULT_UNAVAILABLE_AFTER: Duration = Duration::from_secs(5);
 
     /// Returns a builder for acquiring the lock named `key`.
