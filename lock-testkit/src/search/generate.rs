@@ -1,4 +1,6 @@
 //! Generating lists of incidents that shrink well.
+//!
+//! Users' saved failures are seeds, so they depend on the order in which values are drawn.
 
 use std::iter::zip;
 use std::ops::RangeInclusive;
@@ -6,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_memory::Verb;
+use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -23,7 +26,8 @@ const VERBS: &[Verb] =
 struct Draw {
     at_ms: u64,
     kind: u8,
-    key: &'static str,
+    /// An index into the keys.
+    key: usize,
     replica: usize,
     verb: Verb,
     steps: u32,
@@ -34,9 +38,16 @@ impl Draw {
     const KINDS: u8 = 17;
 
     /// Makes the incident, with its duration halved this often.
-    fn incident(self, halvings: u32) -> Incident {
+    fn incident(self, focus: &Focus, halvings: u32) -> Incident {
         let Self { at_ms, kind, key, replica, verb, steps, ms } = self;
+        let key = focus.keys[key % focus.keys.len()];
         let ms = ms >> halvings;
+
+        // Turn the kinds that concern a replica into those that stop a key's holder.
+        let kind = match kind {
+            3..10 if focus.is_exclusive => kind + 7,
+            _ => kind,
+        };
 
         // The client absorbs most lost and late messages, so the other kinds get more of the cases.
         let trouble = match kind {
@@ -54,26 +65,75 @@ impl Draw {
     }
 }
 
+/// The keys on which one case concentrates, as in swarm testing. A bug that takes two incidents on
+/// the same key would otherwise become rarer with the square of the number of keys.
+#[derive(Clone, Debug)]
+struct Focus {
+    keys: Vec<&'static str>,
+    /// Whether the case has only incidents that concern those keys.
+    is_exclusive: bool,
+    /// Whether the case has more incidents, to make up for the cases that spare its keys.
+    is_longer: bool,
+}
+
+impl Focus {
+    /// Generates a focus on up to three keys, except for a fifth of the cases.
+    fn any(keys: &'static [&'static str]) -> impl Strategy<Value = Self> {
+        let few = (vec(select(keys), 1..=3), prop::bool::weighted(0.3));
+        let focus = prop::option::weighted(0.8, few).prop_map(move |few| match few {
+            Some((few, is_exclusive)) if keys.len() > 1 => {
+                Self { keys: few, is_exclusive, is_longer: true }
+            }
+            _ => Self { keys: keys.to_vec(), is_exclusive: false, is_longer: false },
+        });
+        focus.no_shrink()
+    }
+}
+
 pub(super) fn lists(
     keys: &'static [&'static str],
     replicas: usize,
     period: Duration,
     longest_delay: Duration,
 ) -> impl Strategy<Value = Vec<Incident>> {
-    let lists = |lengths| lists_of(lengths, keys, replicas, period, longest_delay);
-    OrShorter { lists: lists(0..=MAX_INCIDENTS), short_lists: Arc::new(lists(SHORT..=SHORT)) }
+    let draw = Arc::new(draw(keys.len(), replicas, period, longest_delay));
+    let draws = |lengths: RangeInclusive<usize>| vec(Arc::clone(&draw), lengths);
+    let most_extras = (2 * (keys.len() - 1)).min(MAX_INCIDENTS);
+    OrShorter {
+        lists: lists_of(keys, draws(0..=MAX_INCIDENTS), draws(0..=most_extras)),
+        short_lists: Arc::new(lists_of(keys, draws(SHORT..=SHORT), draws(0..=0))),
+    }
 }
 
-fn lists_of(
-    lengths: RangeInclusive<usize>,
+fn lists_of<S: Strategy<Value = Vec<Draw>>>(
     keys: &'static [&'static str],
+    draws: S,
+    extras: S,
+) -> impl Strategy<Value = Vec<Incident>> + use<S> {
+    // A third of the lists have only shorter incidents, since a long one hides what those do.
+    let halvings = prop_oneof![2 => Just(0), 1 => 1..=8_u32].no_shrink();
+
+    // proptest removes incidents first, and then simplifies the rest, which can make more of them
+    // needless. These flags start out true, and give it a second chance to remove those.
+    let flags = [prop::bool::weighted(1.0); MAX_INCIDENTS];
+
+    let parts = (draws, halvings, extras, flags, Focus::any(keys));
+    parts.prop_map(|(draws, halvings, extras, flags, focus)| {
+        let draws = draws.into_iter().chain(extras.into_iter().filter(|_| focus.is_longer));
+        let kept = zip(draws, flags).filter_map(|(draw, keep)| keep.then_some(draw));
+        kept.map(|draw| draw.incident(&focus, halvings)).collect()
+    })
+}
+
+fn draw(
+    keys: usize,
     replicas: usize,
     period: Duration,
     longest_delay: Duration,
-) -> impl Strategy<Value = Vec<Incident>> {
-    let target = (select(keys), 0..replicas, select(VERBS));
+) -> impl Strategy<Value = Draw> {
+    let target = (0..keys, 0..replicas, select(VERBS));
     let draw = (start(period), 0..Draw::KINDS, target, steps(), delay(longest_delay));
-    let draw = draw.prop_map(|(at_ms, kind, (key, replica, verb), steps, ms)| Draw {
+    draw.prop_map(|(at_ms, kind, (key, replica, verb), steps, ms)| Draw {
         at_ms,
         kind,
         key,
@@ -81,17 +141,6 @@ fn lists_of(
         verb,
         steps,
         ms,
-    });
-    let draws = prop::collection::vec(draw, lengths);
-
-    // A third of the lists have only shorter incidents, since a long one hides what those do.
-    let halvings = prop_oneof![2 => Just(0), 1 => 1..=8_u32].no_shrink();
-
-    // proptest removes incidents first, and then simplifies the rest, which can make more of them
-    // needless. These flags start out true, and give it a second chance to remove those.
-    let flags = [prop::bool::weighted(1.0); MAX_INCIDENTS];
-    (draws, halvings, flags).prop_map(|(draws, halvings, flags)| {
-        zip(draws, flags).filter_map(|(draw, keep)| keep.then(|| draw.incident(halvings))).collect()
     })
 }
 
