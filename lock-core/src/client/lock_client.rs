@@ -148,6 +148,10 @@ impl LockClient {
     /// To exclude all permit holders, acquire the same key with [`lock`](Self::lock), which waits
     /// until no permits are held.
     ///
+    /// Do not take several permits in a loop, because callers that each have some can deadlock. Use
+    /// `LockSet::permits(&locks, key, limit, count)` from the `recipes` feature of `leasehold`,
+    /// which takes `count` permits or none.
+    ///
     /// Requires [`Capability::Semaphores`], which quorum providers do not support.
     ///
     /// # Examples
