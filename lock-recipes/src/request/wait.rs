@@ -105,11 +105,11 @@ impl JobRequest {
         }
         let withdraw =
             job.change_control(WRITE_WAIT, |control, _| Ok(control.withdraw(request.id)));
-        // Replicas of earlier versions answer a request without marking it as taken.
+        // A replica that may only read the request answers it without marking it as taken.
         Ok(withdraw.await? && job.observe().await?.unwrap_or_default().0.answered < request.id)
     }
 
-    /// Marks the request as answered. This needs the job's lock, and so binds every version.
+    /// Marks the request as answered. This needs the job's lock, and so binds every replica.
     async fn withdraw_from_record(&self) -> Result<bool> {
         let Self { job, request } = self;
         let withdraw = job.lock.clone().no_wait().run(async |lease| {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lock_core::ErrorKind;
 use lock_core::observe::RunOutcome::Succeeded;
+use lock_core::{Error, ErrorKind};
 use lock_memory::{Fault, Verb};
 use lock_recipes::{JobBuilder, JobRun};
 use serde_json::json;
@@ -108,6 +108,21 @@ async fn withdrawal_that_races_with_a_replica_reports_what_happens() {
     assert_eq!(outcomes, [true, false]);
 }
 
+/// Covers J6.
+#[tokio::test(start_paused = true)]
+async fn request_is_not_withdrawn_from_a_replica_that_may_not_mark_it_as_taken() {
+    let world = World::new();
+    let replica = listener(&world, 5 * MINUTE);
+    sleep(MINUTE).await;
+    replica.faults.next(Verb::WriteValue, 1, Fault::Fail(Error::new(ErrorKind::Denied, "no")));
+    let request = world.job().request_run().await.unwrap();
+    request.started().await.unwrap();
+    assert!(stored_key(&world, "job/control").await["taken"].is_null());
+
+    assert!(!request.withdraw().await.unwrap());
+    assert_eq!(request.finished().await.unwrap().outcome, Some(Succeeded));
+}
+
 #[tokio::test(start_paused = true)]
 async fn request_that_has_expired_is_not_revived_by_a_run() {
     let world = World::new();
@@ -118,11 +133,11 @@ async fn request_that_has_expired_is_not_revived_by_a_run() {
     sleep(11 * MINUTE).await;
     let _by_hand = world.locks().lock("job").acquire().await.unwrap();
     assert_eq!(request.started().await.unwrap_err().kind(), ErrorKind::TimedOut);
-    // Earlier versions would derive the expiry anew from each run.
+    // The release of 2026-12-29 would derive the expiry anew from each run.
     assert!(stored_key(&world, "job/control").await["request"].is_null());
 }
 
-/// A replica of an earlier version would carry it out when the run ends.
+/// A replica that may only read the request would carry it out when the run ends.
 #[tokio::test(start_paused = true)]
 async fn request_that_nobody_renews_can_be_withdrawn_for_as_long_as_the_run_lasts() {
     let world = World::new();
