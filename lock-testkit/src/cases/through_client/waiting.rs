@@ -52,9 +52,10 @@ pub(crate) async fn w1_bl21_a_last_attempt_is_made_at_the_deadline(subject: &Sub
         Ok(guard) => drop(guard),
         // The final attempt was made, but a momentarily slow store responded too late.
         Err(error) => {
-            let is_late = !subject.is_exact() && error.to_string().contains("got no response");
+            let attempts = faults.calls().into_iter().filter(|call| call.verb == Verb::TryAcquire);
+            let last = attempts.skip(initial_attempts).last();
             assert!(
-                is_late && faults.count(Verb::TryAcquire) > initial_attempts,
+                !subject.is_exact() && last.is_some_and(|call| call.answer.is_none()),
                 "guarantee W1: a final attempt at the deadline should find `{key}` free, but got: \
                  {error}"
             );
