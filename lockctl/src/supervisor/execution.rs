@@ -28,11 +28,6 @@ const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 /// start their own session.
 const EXIT_TIME: Duration = Duration::from_millis(500);
 
-const ENDED_LEFTOVERS: &str = "ended processes that the command left running; wait for them in \
-    the command, or start a daemon with `setsid`; after a success, `run` and `cron` end them with \
-    `--kill-leftovers`, and leave them running with `--close`";
-const KILLED: &str = "killed processes that were still running at the end of the grace period";
-
 const NEVER: Duration = Duration::MAX;
 
 /// A signal that this process has received while the command was running.
@@ -47,6 +42,28 @@ pub(super) struct Exit {
     pub(super) code: u8,
     /// The signal that has cut its work short, whatever the code says.
     pub(super) interrupted_by: Option<Signal>,
+}
+
+/// How processes that were still running had to be ended.
+#[derive(Clone, Copy)]
+enum Forced {
+    EndedLeftovers,
+    Killed,
+}
+
+impl Forced {
+    fn warning(self) -> &'static str {
+        match self {
+            Self::EndedLeftovers => {
+                "ended processes that the command left running; wait for them in the command, or \
+                 start a daemon with `setsid`; after a success, `run` and `cron` end them with \
+                 `--kill-leftovers`, and leave them running with `--close`"
+            }
+            Self::Killed => {
+                "killed processes that were still running at the end of the grace period"
+            }
+        }
+    }
 }
 
 pub(super) struct Execution<'a> {
@@ -71,8 +88,8 @@ pub(super) struct Execution<'a> {
     interrupted_by: Option<Signal>,
     /// Set from the exit of a successful command until its helpers are told to end.
     helpers: Option<HelperWait>,
-    /// What to say about the processes that had to be ended.
-    warning: Option<&'static str>,
+    /// Set once the guardian has had to end a process.
+    forced: Option<Forced>,
     status: Option<ExitStatus>,
     /// Why the command is being stopped, if that overrides its exit code.
     failure: Option<Failure>,
@@ -106,7 +123,7 @@ impl<'a> Execution<'a> {
             grace_ends: None,
             interrupted_by: None,
             helpers: None,
-            warning: None,
+            forced: None,
             status: None,
             failure: None,
         })
@@ -194,8 +211,10 @@ impl<'a> Execution<'a> {
                 self.has_started = true;
                 std::mem::take(&mut self.early).into_iter().for_each(|one| self.receive(one));
             }
-            Some(Report::EndedLeftovers) => self.warning = self.warning.or(Some(ENDED_LEFTOVERS)),
-            Some(Report::Killed) => self.warning = Some(KILLED),
+            Some(Report::EndedLeftovers) => {
+                self.forced = self.forced.or(Some(Forced::EndedLeftovers));
+            }
+            Some(Report::Killed) => self.forced = Some(Forced::Killed),
             Some(Report::Expired) => {
                 self.helpers = None;
                 self.failure.get_or_insert_with(|| lost(None));
@@ -236,9 +255,9 @@ impl<'a> Execution<'a> {
         let missed = missed.filter(|signal| !self.is_withheld(*signal));
         match (self.failure.take().or(missed.map(stopped_by)), self.status) {
             (None, Some(status)) => {
-                self.warning.into_iter().for_each(say::warn);
+                self.forced.map(Forced::warning).into_iter().for_each(say::warn);
                 // The command may have ignored the signal, but its helpers were ended all the same.
-                let has_cut_helpers = self.limits.waits_for_helpers && self.warning.is_some();
+                let has_cut_helpers = self.limits.waits_for_helpers && self.forced.is_some();
                 let stop = self.stop.or(self.withheld);
                 let interrupted_by = self.interrupted_by.or(stop.filter(|_| has_cut_helpers));
                 Ok(Exit { code: exit_code(status), interrupted_by })
