@@ -2,8 +2,11 @@
 //!
 //! It can run again, for a later version or to correct the URL or the contact.
 
+mod api_links;
+mod guarantee_links;
 mod manifests;
 mod pages;
+mod reference;
 mod release;
 
 use std::{collections::BTreeMap, fs, process::ExitCode};
@@ -18,11 +21,11 @@ use release::Release;
 /// The workspaces whose lock files are tracked.
 pub(crate) const WORKSPACES: [&str; 2] = ["Cargo.toml", "dev/bench/Cargo.toml"];
 
-/// The manifests and the Markdown pages, by path.
+/// The manifests, the Markdown pages and the Rust sources, by path.
 type Files = BTreeMap<String, String>;
 
 /// Writes a release's version, repository and security contact into the manifests, the lock files
-/// and the documentation. If an argument is invalid, no file is changed.
+/// and the documentation. If an argument is invalid or a link has no target, no file is changed.
 pub(crate) fn prepare(version: &str, repository: &str, contact: &str) -> Result<ExitCode> {
     let release = Release::parse(version, repository, contact, &manifest::version()?)?;
     let paths = sources::list()?;
@@ -42,7 +45,9 @@ pub(crate) fn prepare(version: &str, repository: &str, contact: &str) -> Result<
 }
 
 fn read(paths: &[String]) -> Result<Files> {
-    let wanted = paths.iter().filter(|path| path.ends_with(".md") || path.ends_with("Cargo.toml"));
+    let wanted = paths
+        .iter()
+        .filter(|path| [".md", ".rs", "Cargo.toml"].iter().any(|end| path.ends_with(end)));
     wanted.map(|path| Ok((path.clone(), sources::read(path)?))).collect()
 }
 
@@ -51,6 +56,11 @@ fn edit(mut files: Files, paths: &[String], release: &Release) -> Result<Files> 
     let crates = manifest::published()?;
     manifests::edit(&mut files, &crates, release)?;
     pages::edit(&mut files, &crates, paths, release)?;
+
+    let libraries = manifest::libraries()?;
+    let items = reference::items(&files, &libraries);
+    api_links::edit(&mut files, &items, &release.version)?;
+    guarantee_links::edit(&mut files, &libraries, &items, release)?;
     Ok(files)
 }
 
@@ -106,6 +116,15 @@ mod tests {
         }
         let link = "(https://example.invalid/one/blob/v9.8.7/docs/stores/redis.md)";
         assert!(files["lock-redis/README.md"].contains(link));
+    }
+
+    #[test]
+    fn the_manual_and_the_api_reference_link_to_each_other() {
+        let files = prepared(&[release("9.8.7", "one")]);
+        let api = "](https://docs.rs/leasehold/9.8.7/leasehold/struct.Acquire.html";
+        assert!(files.iter().any(|(path, text)| path.starts_with("docs/") && text.contains(api)));
+        let guarantee = "/// [G4]: https://example.invalid/one/blob/v9.8.7/docs/guarantees.md#g4-";
+        assert!(files["lock-core/src/client/guard.rs"].contains(guarantee));
     }
 
     #[test]

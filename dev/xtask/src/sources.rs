@@ -1,4 +1,4 @@
-//! Lists and reads the repository's files.
+//! Lists and reads the repository's files, and resolves paths between them.
 
 use std::{fs, path::Path};
 
@@ -15,6 +15,22 @@ pub(crate) fn list() -> Result<Vec<String>> {
 pub(crate) fn read(file: impl AsRef<Path>) -> Result<String> {
     let file = file.as_ref();
     fs::read_to_string(file).map_err(|error| format!("failed to read {}: {error}", file.display()))
+}
+
+/// Resolves `path` against the directory of `file`, or against the workspace root if it starts with
+/// `/`. The result starts with `..` if it is outside the workspace.
+pub(crate) fn resolve(file: &str, path: &str) -> String {
+    let mut segments: Vec<_> =
+        if path.starts_with('/') { Vec::new() } else { file.split('/').collect() };
+    segments.pop();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." if segments.last().is_some_and(|last| *last != "..") => drop(segments.pop()),
+            name => segments.push(name),
+        }
+    }
+    segments.join("/")
 }
 
 /// Removes the tables of a manifest whose header line matches.

@@ -23,14 +23,14 @@ use crate::error::{Error, ErrorKind, Result};
 /// A store that declares shared locks or semaphores keeps a list of holders for each key and
 /// follows these rules:
 ///
-/// | rule | guarantee |
+/// | rule | required by |
 /// |---|---|
-/// | Grant a claim if its mode [`fits`](Mode::fits) the live holders and it would not overtake a queued waiter. | M1, M3, P1 |
-/// | Each holder has its own expiry. A renewal, release or expiry affects only that holder. | M2 |
-/// | Remove expired holders before making any decision. | P1 |
-/// | An owner that holds the key in a different [kind](Mode::is_kind_of) of mode does not hold it for this claim. | M4 |
-/// | Assign a permit the lowest seat that no live permit has. Report that seat in every [`Grant`](super::Grant) to its owner. | P3 |
-/// | When a holder or a waiter leaves, grant the key to the waiters at the head of the queue, stopping at the first one that does not fit. | M3 |
+/// | Grant a claim if its mode [`fits`](Mode::fits) the live holders and it would not overtake a queued waiter. | guarantees M1, M3, P1 |
+/// | Each holder has its own expiry. A renewal, release or expiry affects only that holder. | guarantee M2 |
+/// | Remove expired holders before making any decision. | guarantee P1 |
+/// | An owner that holds the key in a different [kind](Mode::is_kind_of) of mode does not hold it for this claim. | guarantee M4 |
+/// | Assign a permit the lowest seat that no live permit has. Report that seat in every [`Grant`](super::Grant) to its owner. | guarantee P3 |
+/// | When a holder or a waiter leaves, grant the key to the waiters at the head of the queue, stopping at the first one that does not fit. | guarantee M3 |
 ///
 /// See the `lock-memory` store for an example.
 ///

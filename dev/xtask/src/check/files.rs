@@ -1,4 +1,4 @@
-//! Reads the source files and documents in a directory tree, and resolves paths between them.
+//! Reads the source files and documents in a directory tree.
 
 use std::{collections::BTreeMap, fs, io, path::Path};
 
@@ -37,20 +37,4 @@ fn walk(
         }
     }
     Ok(())
-}
-
-/// Resolves `path` against the directory of `file`, or against the workspace root if it starts with
-/// `/`. The result starts with `..` if it is outside the workspace.
-pub(super) fn resolve(file: &str, path: &str) -> String {
-    let mut segments: Vec<_> =
-        if path.starts_with('/') { Vec::new() } else { file.split('/').collect() };
-    segments.pop();
-    for segment in path.split('/') {
-        match segment {
-            "" | "." => {}
-            ".." if segments.last().is_some_and(|last| *last != "..") => drop(segments.pop()),
-            name => segments.push(name),
-        }
-    }
-    segments.join("/")
 }

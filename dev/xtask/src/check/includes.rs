@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use super::files;
-use crate::{manifest, run::Result};
+use crate::{manifest, run::Result, sources};
 
 /// Lists the `#[path]` attributes in workspace crates that point into another crate.
 ///
@@ -23,7 +23,7 @@ fn foreign_paths_in(files: &BTreeMap<String, String>, members: &[String]) -> Vec
         let Some(own) = crate_of(file) else { continue };
         for (number, line) in (1..).zip(text.lines()) {
             let Some(rest) = line.trim_start().strip_prefix("#[path = \"") else { continue };
-            let target = files::resolve(file, rest.split('"').next().unwrap_or_default());
+            let target = sources::resolve(file, rest.split('"').next().unwrap_or_default());
             if crate_of(&target) != Some(own) {
                 problems.push(format!(
                     "{file}:{number}: `#[path]` includes {target} from outside {own}"

@@ -9,7 +9,6 @@ use std::{
 use percent_encoding::percent_decode_str;
 use pulldown_cmark::{CodeBlockKind, Event, LinkType, Options, Parser, Tag, TagEnd};
 
-use super::files;
 use crate::{
     manifest,
     run::{Result, command, output, try_all},
@@ -39,6 +38,11 @@ pub(crate) fn check_package(directory: &Path) -> Result {
 
     let problems = broken_links(&read_pages(directory, &paths)?, &paths);
     try_all(problems, |problem| Err(format!("{}/{problem}", directory.display())))
+}
+
+/// Lists the anchors that a Markdown page has on GitHub.
+pub(crate) fn anchors(page: &str) -> BTreeSet<String> {
+    Page::parse(page).anchors
 }
 
 /// Parses the Markdown files among `paths`, which are relative to `root`.
@@ -123,7 +127,7 @@ fn broken_links(pages: &BTreeMap<&str, Page>, paths: &BTreeSet<&str>) -> Vec<Str
             let [path, anchor] =
                 [path, anchor].map(|part| percent_decode_str(part).decode_utf8_lossy());
             let target =
-                if path.is_empty() { file.to_owned() } else { files::resolve(file, &path) };
+                if path.is_empty() { file.to_owned() } else { sources::resolve(file, &path) };
             if !paths.iter().any(|path| Path::new(path).starts_with(&target)) {
                 problems.push(format!("{file}:{line}: broken link `{url}`: no such file {target}"));
             } else if let Some(linked) = pages.get(target.as_str())
@@ -154,7 +158,7 @@ fn dead_in_rustdoc(pages: &BTreeMap<&str, Page>, libraries: &[String]) -> Vec<St
 fn uncompiled(pages: &BTreeMap<&str, Page>, manual: &str) -> Vec<String> {
     let code = manual.lines().filter(|line| !line.trim_start().starts_with("//"));
     let literals = code.flat_map(|line| line.split('"').skip(1).step_by(2));
-    let included: BTreeSet<_> = literals.map(|path| files::resolve(MANUAL, path)).collect();
+    let included: BTreeSet<_> = literals.map(|path| sources::resolve(MANUAL, path)).collect();
     pages
         .iter()
         .filter(|(file, page)| file.starts_with("docs/") && page.has_rust)

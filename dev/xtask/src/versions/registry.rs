@@ -63,8 +63,13 @@ impl Registry {
         cargo.arg(format!("source.rehearsal.directory={:?}", self.directory));
         cargo.args(arguments.split_whitespace());
 
-        cargo.current_dir(directory).env("CARGO_TARGET_DIR", tools::directory("rehearsal/user")?);
+        cargo.current_dir(directory).env("CARGO_TARGET_DIR", Self::users_target()?);
         Ok(cargo)
+    }
+
+    /// Returns the target directory of [`users_cargo`](Self::users_cargo).
+    pub(super) fn users_target() -> Result<PathBuf> {
+        tools::directory("rehearsal/user")
     }
 
     /// Returns the directory with the contents of one of our packages.

@@ -42,6 +42,7 @@ pub(crate) fn rehearsal(redis: Command) -> Result<String> {
     let megabytes = install_lockctl(&registry, &version, &redis.url())?;
     test_example_backend(&registry, &copy.join("examples/backend"))?;
     document_facade(&registry)?;
+    check_api_links(copy, &Registry::users_target()?.join("doc"), &version)?;
     Ok(format!("{} crates as {version}; lockctl has {megabytes:.1} MB", crates.len()))
 }
 
@@ -161,4 +162,19 @@ fn document_facade(registry: &Registry) -> Result {
     // docs.rs uses a nightly compiler.
     rustdoc.env("DOCS_RS", "1").env("RUSTC_BOOTSTRAP", "1");
     run(rustdoc)
+}
+
+/// Checks that each link from the prepared pages to docs.rs has a target in rustdoc's `output`.
+fn check_api_links(copy: &Path, output: &Path, version: &str) -> Result {
+    let start = format!("https://docs.rs/leasehold/{version}/");
+    try_all(sources::list()?.iter().filter(|path| path.ends_with(".md")), |path| {
+        try_all(read(copy.join(path))?.split(&start).skip(1), |rest| {
+            let link = rest.split([')', ' ', '\n']).next().unwrap_or_default();
+            let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
+            match read(output.join(page)) {
+                Ok(html) if anchor.is_empty() || html.contains(&format!("id={anchor:?}")) => Ok(()),
+                _ => Err(format!("{path} links to {link}, which the API reference lacks")),
+            }
+        })
+    })
 }
