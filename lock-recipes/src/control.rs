@@ -46,7 +46,8 @@ pub(crate) struct Control {
     pauses: Vec<Pause>,
     /// The latest request, which stays here after it has been answered.
     pub(crate) request: Option<Request>,
-    // Earlier versions preserve the next three fields, but do not update them.
+    // Releases before 2026-12-30 did not update the next three fields, so stored values can lack
+    // them or have stale ones.
     /// When the pauses were last changed.
     #[serde(skip_serializing_if = "is_zero")]
     pauses_changed: Millis,
@@ -154,7 +155,8 @@ impl Control {
         *self != before
     }
 
-    /// Orders the states of the pauses. The token tells apart the changes of earlier versions.
+    /// Orders the states of the pauses. Values that were stored by releases before 2026-12-30 do
+    /// not say when they changed, so the token breaks a tie.
     fn pauses_version(&self) -> (Millis, Option<FencingToken>) {
         let began = self.pauses.last().map_or(0, |pause| pause.since);
         (self.pauses_changed.max(began), self.token)

@@ -61,7 +61,8 @@ pub(crate) struct Record {
     pub(crate) succeeded: u64,
     pub(crate) failed: u64,
     pub(crate) missed: u64,
-    // Earlier versions preserve the remaining fields, but do not update them.
+    // The release of 2026-12-26 did not update the remaining fields, so stored records can lack
+    // them or have stale ones.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) paused: u64,
     /// The last attempts that have ended, with the latest last.
@@ -111,7 +112,8 @@ pub(crate) struct Current {
 
 /// The answer to the latest request.
 ///
-/// This is kept apart from [`Current`], which an earlier version would retry and close.
+/// This is kept apart from [`Current`], which the release of 2026-12-26 would retry and close.
+/// Stored records depend on that layout.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Requested {
     pub(crate) id: u64,

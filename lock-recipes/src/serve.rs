@@ -1,7 +1,7 @@
 //! Serving a job: the loop that each replica runs for the life of the service.
 //!
 //! A served job has a record as well as markers, because markers cannot say what is due or how
-//! often it was attempted. Markers remain the proof of success. Replicas of earlier versions read
+//! often it was attempted. Markers remain the proof of success. Releases before 2026-12-26 stored
 //! nothing else, and a marker can still be written after a successor has taken over the record.
 //!
 //! Replicas poll the record instead of queueing for the lock, so that calls cannot pile up behind a

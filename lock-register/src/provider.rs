@@ -167,7 +167,7 @@ impl<R: Register> RegisterProvider<R> {
     ///
     /// Unknown fields are ignored, and each write replaces the whole record. A record with a
     /// different `value_format` is rejected and never overwritten. There is no field `format`, so
-    /// versions without values treat the record as foreign data and skip it in listings.
+    /// the record cannot be mistaken for a lock's.
     #[must_use]
     pub fn with_values(mut self) -> Self {
         self.has_values = true;

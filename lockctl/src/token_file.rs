@@ -23,7 +23,8 @@ pub(crate) struct Token {
     pub(crate) key: String,
     /// The store's [label](Store::label).
     pub(crate) store: String,
-    /// The store's [location](Store::location), which older versions did not record.
+    /// The store's [location](Store::location), which is missing from token files that were stored
+    /// by releases before 2026-12-26.
     pub(crate) location: Option<String>,
     /// The [cluster and namespace](cluster) that a Kubernetes URL led to.
     #[serde(skip_serializing_if = "Option::is_none")]

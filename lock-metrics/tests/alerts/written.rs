@@ -17,7 +17,7 @@ fn written(rows: &[(&str, &str, &str)]) -> Series {
     rows.iter().map(row).collect()
 }
 
-/// A replica of an earlier version, or one whose work blocks its thread, has an old view.
+/// A replica whose work blocks its thread has an old view.
 #[test]
 fn pause_silences_the_alert_only_if_most_replicas_report_it() {
     for (paused, alerts) in [(1, &["LockJobOverdue"][..]), (2, &[])] {

@@ -1,8 +1,8 @@
 //! Occurrences that have failed for good, because another attempt would end in the same way.
 //!
 //! Only `lockctl` can tell such a failure, so nothing here is public API, and other jobs send no
-//! request for it. The marker has a key of its own, since earlier versions would take any holder of
-//! `<name>/done/…` for a success.
+//! request for it. The marker has a key of its own, since versions before 0.3.0 would take any
+//! holder of `<name>/done/…` for a success.
 
 use std::fmt::Display;
 use std::time::Duration;

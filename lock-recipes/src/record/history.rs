@@ -26,7 +26,8 @@ fn keep_last(entries: &mut Vec<Entry>, count: usize) {
 }
 
 impl Record {
-    /// Makes up for a writer of an earlier version, which keeps no history or no list of failures.
+    /// Completes a stored record that has no list of failures, because a release before 2026-12-30
+    /// wrote it. The release of 2026-12-26 kept no history either.
     pub(super) fn complete_history(&mut self) {
         if let Some(last) = self.last.clone() {
             self.add_to_history(last);
@@ -124,7 +125,8 @@ impl Record {
     }
 
     fn is_counted_as_failed(&self, name: &str) -> bool {
-        // Earlier versions count a failure without listing it, so the history has to tell.
+        // Records that were stored by releases before 2026-12-30 count a failure without listing
+        // it, so the history has to tell.
         let has_unlisted = self.has_unlisted_failures();
         let is_retried = self.requested.as_ref().is_some_and(|one| one.run.is_for(name));
         let is_scheduled = is_time(name) || is_retried && unscheduled_time(name).is_none();

@@ -86,7 +86,7 @@ impl Memory {
     fn is_ahead_of(&self, stored: &Record, token: Option<FencingToken>, now: Millis) -> bool {
         let own = &self.record;
         let is_from_the_future = own.written.max(own.closed) > now.saturating_add(CLOCK_TOLERANCE);
-        // Earlier versions reset a job by writing an empty record.
+        // The release of 2026-12-26 reset a job by storing an empty record.
         let has_started_afresh = stored.written >= own.written
             && stored.schedules.iter().all(|served| served.since >= own.closed)
             && stored.current.as_ref().is_none_or(|current| current.scheduled > own.closed);

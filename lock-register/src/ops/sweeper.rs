@@ -173,8 +173,8 @@ impl<R: Register> Pass<'_, R> {
                 continue;
             }
             match Record::decode_any(&bytes) {
-                // The store's verdict is not enough: older versions ignored the fencing token in
-                // `keep`.
+                // The store's verdict is not enough: records that were stored by the release of
+                // 2026-12-25 have a `keep` that ignores the fencing token.
                 Ok(record) if record.is_obsolete(time) => obsolete.push((name, version)),
                 Ok(record) if record.clock(time).is_none() => undated.push((name, version, record)),
                 Ok(_) => {}

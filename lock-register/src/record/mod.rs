@@ -58,8 +58,8 @@ pub(crate) struct Record {
 /// Both clocks at the time of a write, for carrying its expiry times into a later era.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Anchor {
-    /// The nonce of that write. Older versions copy the anchor but change the record's nonce, which
-    /// shows that the anchor is stale.
+    /// The nonce of that write. The release of 2026-12-25 copied the anchor but changed the
+    /// record's nonce, which shows that a stored anchor is stale.
     nonce: u64,
     lease: u64,
     day: u64,

@@ -61,7 +61,8 @@ pub(crate) fn place_ttl(limits: Limits) -> Duration {
 /// The waiters of a key, in arrival order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct WaitQueue {
-    /// The era of the places. Older versions change the record's era without touching the queue.
+    /// The era of the places. It can differ from the era of a stored record, which the release of
+    /// 2026-12-25 changed without touching the queue.
     era: String,
     places: Vec<Place>,
     /// How many grants have lapsed since the last one that was confirmed.

@@ -171,7 +171,8 @@ impl Waiters {
             place_left: place_left.filter(|_| is_ours),
         };
 
-        // After an expiry, or a release by an older version, any attempt serves the queue.
+        // After an expiry, any attempt serves the queue. The same goes for a stored record that was
+        // freed by the release of 2026-12-25, which had no queue.
         let is_unserved = record.next_waiter(limits.holders(), time).is_some();
         let is_open = record.takes_waiters(limits, time);
         let mut room = if is_ours { max_places(limits).saturating_sub(places.len()) } else { 0 };

@@ -1,7 +1,7 @@
 //! Decides whether the local file can be what the user meant, if no store was selected.
 //!
-//! Another store is never chosen in its place. Older versions would go on using the local file, and
-//! the two would not exclude each other.
+//! Another store is never chosen in its place. Versions before 0.2.0 would go on using the local
+//! file, and the two would not exclude each other.
 
 use super::env;
 use crate::end::{Failure, Result};

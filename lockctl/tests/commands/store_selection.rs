@@ -82,7 +82,7 @@ fn nested_invocation_is_refused_if_it_would_leave_the_enclosing_store() {
     for outer in ["", "--local", "--url sqlite://$PWD/.local/state/lockctl/locks.db"] {
         assert_eq!(nested(outer, "").assert(0, "").err, "");
     }
-    // Older versions set only this variable.
+    // Versions before 0.2.0 set only this variable.
     home.bash("LOCK_HELD_PROVIDER=redis lockctl run b -- true").assert(64, "not inherited");
 }
 

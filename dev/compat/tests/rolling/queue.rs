@@ -1,4 +1,4 @@
-//! The queue of MariaDB and SQLite: what it gains, and how it mixes with older clients.
+//! The queue of MariaDB and SQLite: what it gains, and how it mixes with the newest release.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -217,8 +217,8 @@ async fn large_set_uses_the_chosen_owner_tokens() {
     }
 }
 
-/// Overlapping sets compete with a client that locks its keys strictly in order, as older versions
-/// do. A deadlock or livelock runs into a timeout.
+/// Overlapping sets compete with a client that locks its keys strictly in order, as the release of
+/// 2026-12-25 did. A deadlock or livelock runs into a timeout.
 ///
 /// Covers S2.
 #[tokio::test(start_paused = true)]

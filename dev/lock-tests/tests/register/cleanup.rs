@@ -64,7 +64,7 @@ async fn a_record_outlives_a_fencing_token_that_is_ahead_of_the_clock() {
         server.connect(0).cycle("k", Exclusive).await;
         server.state().wall_at_boot -= 30 * DAY;
         let before = server.connect(0).cycle("k", Exclusive).await;
-        // An older version's sweep goes by this column alone.
+        // The sweep in the release of 2026-12-25 went by this column alone.
         assert!(server.state().rows["k"].idle_from > 30 * DAY);
         if is_from_older_version {
             server.state().rows.get_mut("k").unwrap().idle_from = DAY;

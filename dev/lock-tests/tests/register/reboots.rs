@@ -76,7 +76,8 @@ async fn wall_clock_matters_only_across_a_boot() {
     assert_eq!(remaining(&server).await, Some(TTL), "extended by a wall clock that is behind");
 }
 
-/// The wall clock was set forward before the older client renewed, so the anchor is wrong.
+/// The wall clock was set forward before a client of 2026-12-25 renewed, so the stored anchor is
+/// wrong.
 ///
 /// Covers T1.
 #[tokio::test(start_paused = true)]

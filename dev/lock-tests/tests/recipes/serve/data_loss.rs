@@ -51,7 +51,7 @@ async fn work_that_finishes_while_the_login_is_rejected_is_not_repeated() {
 /// Covers J6.
 #[tokio::test(start_paused = true)]
 async fn reset_does_not_bring_back_an_occurrence_that_was_given_up() {
-    // Earlier versions reset a job by writing an empty record.
+    // The release of 2026-12-26 reset a job by storing an empty record.
     for is_old_reset in [false, true] {
         let world = World::new();
         let work = async |_, _| Ok(());

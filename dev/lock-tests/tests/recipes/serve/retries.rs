@@ -67,7 +67,7 @@ async fn run_by_hand_does_not_hide_the_scheduled_failure() {
 /// Covers J5.
 #[tokio::test(start_paused = true)]
 async fn failure_that_is_made_good_by_hand_counts_as_a_success() {
-    // Earlier versions count a failure without listing it.
+    // Releases before 2026-12-30 counted a failure without listing it.
     for is_listed in [true, false] {
         let world = World::new();
         let replica = failing_at_one(&world);
