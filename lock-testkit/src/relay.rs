@@ -9,11 +9,12 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Handle;
 use tokio::sync::mpsc::unbounded_channel;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
+
+use crate::base::renewals::local_runtime;
 
 /// What the link does to the traffic. It loses nothing, and keeps each connection's order.
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,10 +64,10 @@ pub(crate) struct Shape {
 pub struct Relay {
     addresses: Vec<SocketAddr>,
     state: Arc<Mutex<State>>,
-    /// Kept apart from the state, which these tasks share, so that dropping the relay ends them.
     connections: Arc<Mutex<Connections>>,
     muted: watch::Sender<bool>,
-    _listeners: JoinSet<()>,
+    /// Dropping this ends the relay's thread, and with it every listener and connection.
+    _running: oneshot::Sender<()>,
 }
 
 #[derive(Default)]
@@ -86,26 +87,29 @@ struct State {
 }
 
 impl Relay {
-    /// Starts relaying to the given servers, on the current runtime.
+    /// Starts relaying to the given servers.
+    ///
+    /// The relay has a thread of its own, so it keeps working while a case blocks its runtime.
     ///
     /// # Panics
     ///
-    /// Panics outside a tokio runtime, or if it cannot listen on a loopback port.
+    /// Panics if it cannot start that thread, or listen on a loopback port.
     pub fn start(servers: impl IntoIterator<Item = SocketAddr>) -> Self {
-        Self::start_on(servers.into_iter().collect(), &Handle::current())
-    }
-
-    pub(crate) fn start_on(servers: Vec<SocketAddr>, runtime: &Handle) -> Self {
+        let servers: Vec<_> = servers.into_iter().collect();
         let busy_until = vec![[Instant::now(); 2]; servers.len()];
         let rng = fastrand::Rng::with_seed(1);
         let state = State { shape: Shape::default(), rng, accepted: 0, silenced: 0, busy_until };
         let state = Arc::new(Mutex::new(state));
 
-        let _context = runtime.enter();
+        let runtime = local_runtime();
+        let handle = runtime.handle().clone();
+        let (running, dropped) = oneshot::channel();
+        std::thread::spawn(move || runtime.block_on(dropped));
+
+        let _context = handle.enter();
         let connections = Arc::default();
         let muted = watch::Sender::new(false);
         let mut addresses = Vec::new();
-        let mut listeners = JoinSet::new();
         for server in servers.into_iter().enumerate() {
             let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
             listener.set_nonblocking(true).unwrap();
@@ -113,9 +117,9 @@ impl Relay {
             let listener = TcpListener::from_std(listener).unwrap();
             let state = Arc::clone(&state);
             let connections = Arc::clone(&connections);
-            listeners.spawn(accept(listener, server, state, connections, muted.subscribe()));
+            handle.spawn(accept(listener, server, state, connections, muted.subscribe()));
         }
-        Self { addresses, state, connections, muted, _listeners: listeners }
+        Self { addresses, state, connections, muted, _running: running }
     }
 
     /// Returns the addresses to connect to, in the order of the servers.

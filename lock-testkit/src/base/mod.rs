@@ -4,6 +4,8 @@ pub(crate) mod concurrent;
 pub(crate) mod failure;
 pub(crate) mod pace;
 pub(crate) mod pins;
+pub(crate) mod renewals;
 pub(crate) mod skip;
 pub(crate) mod soak;
+pub(crate) mod stalls;
 pub(crate) mod tier;

@@ -11,7 +11,6 @@ mod renewals;
 mod runner;
 mod runtimes;
 mod slow_link;
-mod stalls;
 mod store;
 mod subject;
 mod tickets;

@@ -7,10 +7,12 @@ use std::task::Poll;
 use lock_core::{Capability, LockClient, LockGuard};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::yield_now;
-use tokio::time::sleep;
 
-use super::store::{SOON, Store, Verdict, builder, local_runtime, ms, needs};
-use crate::base::skip::{Skip, SkipKind};
+use super::store::{SOON, Store, Verdict, builder, ms};
+use crate::base::renewals::{
+    INTERVAL, is_renewed, local_runtime, not_renewed, require_system_clock,
+};
+use crate::base::skip::Skip;
 
 /// More requests than a client usually has connections or request slots.
 const CROWD: usize = 80;
@@ -26,34 +28,19 @@ impl<'a> Held<'a> {
     /// Connects a client on `runtime`, and acquires `key` there.
     fn acquire(store: &'a Store, runtime: &Runtime, key: &str) -> Result<Self, Skip> {
         let locks = builder(runtime.block_on(store.provider())).build().unwrap();
-        if !locks.clock().__is_system() {
-            return Err(Skip { kind: SkipKind::OptIn, ..needs("the system clock") });
-        }
+        require_system_clock(&locks)?;
 
         store.stalls();
-        let lock = locks.lock(key).renew_every(ms(50));
+        let lock = locks.lock(key).renew_every(INTERVAL);
         let guard = runtime.block_on(lock.acquire()).unwrap();
         Ok(Self { store, locks, guard })
     }
 
-    /// Waits for `count` renewals, and fails the case if the lock is lost first. The first one may
-    /// be in flight already.
+    /// Waits for `count` renewals, and fails the case if the lock is lost first.
     async fn renewals(&self, count: u32, when: &str) -> Verdict {
-        let Self { store, guard, .. } = self;
-        for _ in 0..count {
-            let before = guard.held_until();
-            while guard.is_held() && guard.held_until() <= before {
-                sleep(ms(10)).await;
-            }
-        }
-
-        if !guard.is_held() {
-            store.stalls.excuse(guard.ttl())?;
-            panic!(
-                "guarantee G3: the lock was not renewed {when}; a connection works only while the \
-                 runtime that opened it runs, so keep one for each runtime, and let no renewal \
-                 wait for a connection or a turn that another task may have been given"
-            );
+        if !is_renewed(&self.guard, count).await {
+            self.store.stalls.excuse(self.guard.ttl())?;
+            panic!("{}", not_renewed(when));
         }
         Ok(())
     }
@@ -68,7 +55,8 @@ pub(super) fn renewals_continue_while_the_runtime_is_blocked(store: &Store) -> V
     let first = Held::acquire(store, &runtime, "first")?;
     store.background.block_on(first.renewals(2, "while its runtime was blocked"))?;
 
-    let guard = runtime.block_on(first.locks.lock("second").renew_every(ms(50)).acquire()).unwrap();
+    let guard =
+        runtime.block_on(first.locks.lock("second").renew_every(INTERVAL).acquire()).unwrap();
     let second = Held { store, locks: first.locks.clone(), guard };
     drop(runtime);
     store.background.block_on(second.renewals(2, "after its runtime had shut down"))

@@ -7,12 +7,12 @@ use tokio::runtime::Builder;
 
 use super::cases::{self, Body};
 use super::slow_link;
-use super::stalls::Stalls;
 use super::store::{Store, Verdict, time_limit};
 use super::subject::ClientSubject;
 use crate::base::failure::Panics;
 use crate::base::pace::Pace;
 use crate::base::soak::is_soak;
+use crate::base::stalls::Stalls;
 use crate::running::{CaseReport, Outcome, report};
 
 /// Runs the named case and records its outcome. `suite` is the module path of the calling test.

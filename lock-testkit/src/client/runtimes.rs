@@ -6,7 +6,8 @@ use std::time::Instant;
 use lock_core::{Capability, Error, Result};
 use tokio::time::sleep;
 
-use super::store::{SOON, Store, Verdict, local_runtime, ms, needs, scaled};
+use super::store::{SOON, Store, Verdict, ms, needs, scaled};
+use crate::base::renewals::local_runtime;
 use crate::base::skip::{Skip, SkipKind};
 
 /// The server closes every connection before each kind of request, which must succeed anyway.

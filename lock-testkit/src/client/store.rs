@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use lock_core::backend::{Prefixed, ProviderInfo};
 use lock_core::{Capability, ClientBuilder, LockClient, LockProvider};
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Handle};
 
-use super::stalls::Stalls;
 use super::subject::{Connected, Server};
 use crate::base::pace::Pace;
 use crate::base::skip::{Skip, SkipKind};
 use crate::base::soak::allow_for_load;
+use crate::base::stalls::Stalls;
 
 /// The timeout for something that takes a moment, with room for a loaded machine.
 pub(super) const SOON: Duration = Duration::from_secs(30);
@@ -161,9 +161,4 @@ pub(super) fn time_limit() -> Duration {
 
 pub(super) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
-}
-
-/// Builds a runtime whose tasks run only while it is inside `block_on`.
-pub(super) fn local_runtime() -> Runtime {
-    Builder::new_current_thread().enable_all().build().expect("a tokio runtime")
 }

@@ -12,8 +12,9 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use super::{LOG, Log, PREFIX, ROLE, TTL, URL};
+use crate::base::renewals::local_runtime;
 use crate::base::skip::Skip;
-use crate::client::store::{Store, local_runtime, needs, time_limit, ttl};
+use crate::client::store::{Store, needs, time_limit, ttl};
 
 pub(super) struct Group<'a> {
     store: &'a Store,

@@ -21,7 +21,8 @@ use lock_core::backend::Prefixed;
 use lock_core::clock::{Clock, Moment, SystemClock};
 use lock_core::registry::ProviderRegistry;
 
-use super::store::{builder, local_runtime, ms};
+use super::store::{builder, ms};
+use crate::base::renewals::local_runtime;
 
 /// The name of the child's role, followed by its arguments.
 const ROLE: &str = "LOCK_TESTKIT_CHILD_ROLE";

@@ -6,7 +6,8 @@ use lock_core::{LockClient, Ticket};
 
 use super::group::{Group, Process};
 use super::{Log, now};
-use crate::client::store::{Store, Verdict, local_runtime, ms, ttl};
+use crate::base::renewals::local_runtime;
+use crate::client::store::{Store, Verdict, ms, ttl};
 use crate::client::tickets::{optional, pass_on};
 
 // A line of the log is `[event]`, with these events:

@@ -22,6 +22,8 @@ struct Holder<'a> {
     locks: LockClient,
     guards: Vec<LockGuard>,
     ttl: Duration,
+    /// What to do if a lock is lost.
+    advice: String,
 }
 
 impl<'a> Holder<'a> {
@@ -30,18 +32,30 @@ impl<'a> Holder<'a> {
     async fn new(store: &'a Store, round_trip: Duration, keys: &[&str]) -> Result<Self, Skip> {
         let servers =
             store.server.addresses().ok_or_else(|| needs("`ClientSubject::relayed_with`"))?;
-        let relay = Relay::start_on(servers, &store.background);
+        let relay = Relay::start(servers);
         let provider = store.prefixed(store.server.connect_through(relay.addresses()).await);
         let locks = builder(provider).build().unwrap();
-        let renewal = round_trip * store.server.renewal_round_trips();
-        let ttl = ttl(&locks, MIN_TTL.max(renewal * 13 / 4));
+
+        let round_trips = store.server.renewal_round_trips();
+        let ttl = ttl(&locks, MIN_TTL.max(round_trip * round_trips * 13 / 4));
+        let advice = format!(
+            "that TTL assumes `ClientSubject::renewal_round_trips({round_trips})`; raise the \
+             number if a renewal takes more, as it does on a compare-and-swap store, which needs \
+             at least two"
+        );
+
         let mut guards = Vec::new();
         store.stalls();
         for key in keys {
             let lock = locks.lock(*key).ttl(ttl).wait_at_most(SOON);
             guards.push(lock.acquire().await.unwrap());
         }
-        Ok(Self { store, relay, locks, guards, ttl })
+        Ok(Self { store, relay, locks, guards, ttl, advice })
+    }
+
+    /// Replaces the advice, for a case whose TTL does not depend on the number of round trips.
+    fn advising(self, advice: &str) -> Self {
+        Self { advice: advice.to_owned(), ..self }
     }
 
     /// Checks that the locks outlast their first lease.
@@ -52,11 +66,8 @@ impl<'a> Holder<'a> {
                 // The slow link leaves a lease little slack.
                 self.store.stalls.excuse(self.ttl / 4)?;
                 panic!(
-                    "guarantee G6: a lock with a TTL of {:?} was lost: {error:#}\nthat TTL assumes \
-                     `ClientSubject::renewal_round_trips({})`; raise the number if a renewal takes \
-                     more, as it does on a compare-and-swap store, which needs at least two",
-                    self.ttl,
-                    self.store.server.renewal_round_trips()
+                    "guarantee G6: a lock with a TTL of {:?} was lost: {error:#}\n{}",
+                    self.ttl, self.advice
                 );
             }
         }
@@ -117,7 +128,10 @@ pub(super) async fn staggered_locks_survive_a_slow_link(store: &Store) -> Verdic
 ///
 /// Covers G3, R-10.
 pub(super) async fn a_renewed_lock_survives_silent_connections(store: &Store) -> Verdict {
-    let holder = Holder::new(store, Duration::ZERO, &["one", "other"]).await?;
+    let holder = Holder::new(store, Duration::ZERO, &["one", "other"]).await?.advising(
+        "the open connections went silent, but new ones would work; when a connection keeps \
+         requests waiting, open a second one, and discard the first if only the second responds",
+    );
     holder.relay.blackhole();
     holder.keeps_its_locks().await
 }
@@ -198,7 +212,10 @@ pub(super) async fn impatient_waiters_cannot_depose_a_distant_holder(store: &Sto
 ///
 /// Covers G6, T4.
 pub(super) async fn a_burst_on_a_narrow_link_costs_no_lock(store: &Store) -> Verdict {
-    let holder = Holder::new(store, Duration::ZERO, &["one"]).await?;
+    let holder = Holder::new(store, Duration::ZERO, &["one"]).await?.advising(
+        "renewals may have waited behind the burst; limit the requests in flight with \
+         `ProviderInfo::with_max_requests`",
+    );
     holder.relay.shape(Shape { bytes_per_second: Some(500_000), ..Shape::default() });
     let padding = "x".repeat(holder.locks.info().max_key_len().min(200).saturating_sub(20));
 

@@ -11,14 +11,13 @@ use std::time::Duration;
 
 use lock_core::clock::{Clock, Moment, SystemClock};
 
-use super::store::Verdict;
-use crate::base::skip::{Skip, SkipKind};
+use super::skip::{Skip, SkipKind};
 
 const TICK: Duration = Duration::from_millis(200);
 
 /// The stalls of one case. They are recorded only after [`watch`](Self::watch).
 #[derive(Clone, Default)]
-pub(super) struct Stalls(Arc<Mutex<Record>>);
+pub(crate) struct Stalls(Arc<Mutex<Record>>);
 
 #[derive(Default)]
 struct Record {
@@ -35,14 +34,14 @@ struct Thread {
 
 impl Stalls {
     /// Includes the calling thread in the measurement.
-    pub(super) fn add_this_thread(&self) {
+    pub(crate) fn add_this_thread(&self) {
         if let Ok(schedstat) = fs::canonicalize("/proc/thread-self/schedstat") {
             self.0.lock().unwrap().threads.push(Thread { schedstat, waits: Vec::new() });
         }
     }
 
     /// Records stalls until every clone is dropped.
-    pub(super) fn watch(&self) {
+    pub(crate) fn watch(&self) {
         self.0.lock().unwrap().tick(SystemClock.now());
         let record = Arc::downgrade(&self.0);
         std::thread::spawn(move || {
@@ -58,7 +57,7 @@ impl Stalls {
     ///
     /// The threshold is half of `time`: a renewal is due with two thirds of the TTL left, less
     /// jitter and the client's safety margins.
-    pub(super) fn excuse(&self, time: Duration) -> Verdict {
+    pub(crate) fn excuse(&self, time: Duration) -> Result<(), Skip> {
         let mut record = self.0.lock().unwrap();
         if record.last_tick.is_none() {
             return Ok(());
