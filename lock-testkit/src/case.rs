@@ -16,10 +16,16 @@ pub struct Case {
 }
 
 impl Case {
-    /// Returns whether the case uses a single-threaded runtime even in real time. Its requests are
-    /// sequential, so it also checks that no operation depends on a second thread.
+    /// Returns whether the case uses a single-threaded runtime even in real time. The requests of a
+    /// schedule are sequential, so it also checks that no operation depends on a second thread.
     pub(crate) fn needs_one_thread(&self) -> bool {
-        self.name == "random_schedules_match_the_model"
+        self.name == "random_schedules_match_the_model" || self.blocks_its_runtime()
+    }
+
+    /// Returns whether the case blocks its runtime on purpose. The runner would take that for a
+    /// stall and rerun every failure, so the case measures stalls itself.
+    pub(crate) fn blocks_its_runtime(&self) -> bool {
+        self.name == "g3_a_lock_survives_a_blocked_runtime"
     }
 }
 

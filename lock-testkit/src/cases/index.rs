@@ -436,6 +436,9 @@ macro_rules! __cases {
                 w3_bl19_r30_a_user_without_permissions_is_denied,
                 w2_other_keys_are_served_while_one_hangs,
             }
+            runtimes {
+                g3_a_lock_survives_a_blocked_runtime,
+            }
             schedules {
                 random_schedules_match_the_model,
             }

@@ -109,7 +109,8 @@ impl Runner<'_> {
     }
 
     async fn execute(&self, subject: Subject, panics: &Panics) -> Result<Finished, Failed> {
-        let lateness = (self.pace == Pace::Real).then(speed::Lateness::watch);
+        let may_rerun = self.pace == Pace::Real && !self.case.blocks_its_runtime();
+        let lateness = may_rerun.then(speed::Lateness::watch);
         let outcome = catch_panic((self.case.body)(&subject)).await;
         if outcome.is_err() || subject.violation().is_some() {
             self.watchdog().record_failure();
@@ -160,7 +161,6 @@ impl Runner<'_> {
             subject.skip(SkipKind::Slow, reason);
             Finished::of(subject)
         });
-        // Paused time has no stalls.
         let needs_unit = lateness.and_then(|lateness| {
             speed::record_latency(self.suite, latency);
             speed::unit_after_delays(subject, latency, lateness.worst())

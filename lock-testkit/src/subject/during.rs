@@ -55,6 +55,10 @@ impl Subject {
         self.provider.info().name() == "quorum"
     }
 
+    pub(crate) fn is_tied_to_one_runtime(&self) -> bool {
+        self.is_tied_to_one_runtime
+    }
+
     pub(crate) fn has_another(&self) -> bool {
         self.another.is_some()
     }

@@ -47,6 +47,7 @@ pub struct Subject {
     unit: Option<Duration>,
     late: Duration,
     granularity: Duration,
+    is_tied_to_one_runtime: bool,
     /// Included in every key, so that cases sharing a server never collide.
     salt: u64,
     during: RunState,
@@ -72,6 +73,7 @@ impl Subject {
             hooks: Hooks::default(),
             pins: Pins::default(),
             unit: None,
+            is_tied_to_one_runtime: false,
             salt: fastrand::u64(..),
             during: RunState::default(),
             _guard: Box::new(()),
@@ -195,6 +197,20 @@ impl Subject {
     #[must_use]
     pub fn granularity(mut self, step: Duration) -> Self {
         self.granularity = step;
+        self
+    }
+
+    /// Declares that the provider works only while the runtime that connected it is running.
+    ///
+    /// Use this only for a backend that wraps the application's own client, and so cannot open a
+    /// connection for each runtime. The case that blocks the runtime is then skipped, and the
+    /// summary and the report give this declaration as the reason.
+    ///
+    /// **Such a backend loses its locks if that runtime is blocked for long enough** (guarantee
+    /// G3), so say that in its documentation.
+    #[must_use]
+    pub fn tied_to_one_runtime(mut self) -> Self {
+        self.is_tied_to_one_runtime = true;
         self
     }
 

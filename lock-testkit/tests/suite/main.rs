@@ -15,6 +15,7 @@ mod output;
 mod registers;
 mod reruns;
 mod runner;
+mod runtimes;
 mod schedules;
 mod setup;
 #[path = "../stores/mod.rs"]

@@ -122,9 +122,9 @@ const COVERED_ELSEWHERE: [(&str, &[&str]); 2] = [
 /// The lock suites on the cloud stores, which are registers like SQLite and Kubernetes.
 const CLOUD_SUITES: [&str; 3] = ["dynamodb", "minio_locks", "azurite_locks"];
 
-/// The families of lock cases that depend on the store's requests, names and clock. CI runs no
-/// others on the cloud stores.
-const BASIC_FAMILIES: [&str; 12] = [
+/// The families of lock cases that depend on the store's requests, connections, names and clock.
+/// CI runs no others on the cloud stores.
+const BASIC_FAMILIES: [&str; 13] = [
     "exclusion",
     "fencing",
     "keys",
@@ -137,6 +137,7 @@ const BASIC_FAMILIES: [&str; 12] = [
     "store_id",
     "connections",
     "outages",
+    "runtimes",
 ];
 
 /// The families of client cases that test the recipes, which are the same on every store.
