@@ -4,10 +4,11 @@
 
 use crate::backend::Grant;
 pub use crate::client::{
-    Host, as_work, check_seen_loss, has_default_metadata, has_task_panicked, is_fully_renewed,
-    jitter, limit_renewals, release_after_work, run_on_host, run_work, set_host,
-    spawn_before_drain, wait_for_undos,
+    Hosting, as_work, check_seen_loss, has_default_metadata, has_task_panicked, is_fully_renewed,
+    jitter, limit_renewals, release_after_work, run_work, spawn_before_drain, wait_for_undos,
+    with_host,
 };
+pub use crate::observe::host::Host;
 
 /// Returns whether a grant is [marked as repeated](Grant::with_repeated).
 pub fn is_repeated(grant: Grant) -> bool {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use lock_core::__client::{release_after_work, run_work};
+use lock_core::__client::{Hosting, release_after_work, run_work};
 use lock_core::clock::Moment;
 use lock_core::{Acquire, CancellationToken, Error, ErrorKind, LockClient, LockKey, Result};
 
@@ -220,25 +220,9 @@ impl LockSet {
         let cancelled = self.cancelled.clone().unwrap_or_default();
         let held = self.acquire().await?;
 
-        // This drops the work before the keys are released. The work is boxed, so that its depth
-        // does not add to ours against the user's recursion limit.
-        let ended = tokio::select! {
-            biased;
-            output = run_work(held.leases(), Moment::NEVER, || Box::pin(work(held.leases.clone()))),
-                if !cancelled.is_cancelled() =>
-            {
-                // Work that never yields can outlive its leases, so check the clock.
-                held.check(Duration::ZERO).and(output)
-            }
-            loss = held.lost() => Err(loss.into()),
-            () = cancelled.cancelled() => {
-                Err(Error::new(ErrorKind::Cancelled, "the work was stopped by its token"))
-            }
-        };
-
-        let released = join_all(held.guards.into_iter().map(release_after_work)).await;
-        let output = ended?;
-        released.into_iter().collect::<Result<()>>().map(|()| output)
+        // This boxes the work, so that its depth does not add to ours against the user's recursion
+        // limit.
+        Hosting::under(held.leases()).run(run_under(held, work, cancelled)).await
     }
 
     /// Validates, sorts and deduplicates the keys.
@@ -269,6 +253,32 @@ impl LockSet {
         parts.dedup_by(|(one, first), (other, second)| name(one) == name(other) && first == second);
         Ok(parts)
     }
+}
+
+/// Runs the work until it ends, a key is lost or the token is cancelled, and releases the keys.
+async fn run_under<F: Future>(
+    held: SetGuard,
+    work: impl FnOnce(SetLease) -> F,
+    cancelled: CancellationToken,
+) -> Result<F::Output> {
+    // This drops the work before the keys are released.
+    let ended = tokio::select! {
+        biased;
+        output = run_work(held.leases(), Moment::NEVER, || work(held.leases.clone())),
+            if !cancelled.is_cancelled() =>
+        {
+            // Work that never yields can outlive its leases, so check the clock.
+            held.check(Duration::ZERO).and(output)
+        }
+        loss = held.lost() => Err(loss.into()),
+        () = cancelled.cancelled() => {
+            Err(Error::new(ErrorKind::Cancelled, "the work was stopped by its token"))
+        }
+    };
+
+    let released = join_all(held.guards.into_iter().map(release_after_work)).await;
+    let output = ended?;
+    released.into_iter().collect::<Result<()>>().map(|()| output)
 }
 
 /// Returns the name of a store, by which sets are ordered.

@@ -12,6 +12,7 @@ use crate::clock::{Clock, SystemClock};
 use crate::engine::{Engine, ForeignLockers, Latency, Margins, Mint, OwnKeys};
 use crate::error::{Error, ErrorKind, Result};
 use crate::fairness::Fairness;
+use crate::observe::host::Host;
 use crate::observe::{Observer, Reporter, Source};
 use crate::retry::RetryStrategy;
 use crate::value::{Metadata, OwnerToken};
@@ -39,6 +40,7 @@ pub struct ClientBuilder {
     clock: Option<Arc<dyn Clock>>,
     mint: Arc<Mint>,
     observer: Option<Arc<dyn Observer>>,
+    host: Option<Arc<dyn Host>>,
     name: Option<Arc<str>>,
     needed: Vec<Capability>,
     request_timeout: Option<Duration>,
@@ -135,7 +137,6 @@ impl LockClient {
             renewal_queues: Arc::default(),
             defaults: builder.defaults,
             metadata,
-            host: None,
         }
     }
 }
@@ -146,6 +147,7 @@ impl ClientBuilder {
             clock: None,
             mint: Arc::new(OwnerToken::mint),
             observer: None,
+            host: None,
             name: None,
             needed: Vec::new(),
             request_timeout: None,
@@ -476,8 +478,14 @@ impl ClientBuilder {
             Some(observer) => Reporter::start(Arc::clone(observer))?,
             None => Reporter::default(),
         };
+        let reporter = self.host.iter().cloned().fold(reporter, Reporter::with_host);
         Ok(LockClient::with(self, margins, reporter))
     }
+}
+
+/// Puts the client in a simulated process.
+pub fn with_host(builder: ClientBuilder, host: Arc<dyn Host>) -> ClientBuilder {
+    ClientBuilder { host: Some(host), ..builder }
 }
 
 /// Rejects a default TTL that would make every acquisition using it fail.

@@ -1,38 +1,63 @@
-//! Lets a simulation pause or kill the work that a client runs in tasks. It is not public API.
+//! Lets a simulation pause or kill a client's calls, in whichever task they run. It is not public
+//! API.
 
-use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::Poll;
 
+use super::lease::Lease;
 use super::lock_client::LockClient;
+use crate::engine::Engine;
+use crate::observe::host::Host;
 
-/// The simulated process in which a client runs.
-pub trait Host: fmt::Debug + Send + Sync {
-    /// Returns `Pending` while the process is paused, and otherwise whether it is alive. The task
-    /// is woken when either changes.
-    fn poll_alive(&self, context: &mut Context<'_>) -> Poll<bool>;
+/// The simulated process to which a future belongs, if any, and the locks whose work it is.
+#[derive(Debug, Default)]
+pub struct Hosting {
+    host: Option<Arc<dyn Host>>,
+    holds: Vec<u64>,
 }
 
-/// Puts a client, and the clones that are made of it from now on, in a simulated process.
-pub fn set_host(locks: &mut LockClient, host: Arc<dyn Host>) {
-    locks.host = Some(host);
+impl Hosting {
+    /// For a call of this client.
+    pub fn of(locks: &LockClient) -> Self {
+        Self::on(&locks.engine)
+    }
+
+    /// For the work under these leases.
+    pub fn under(leases: &[Lease]) -> Self {
+        let Some(hosted) = leases.iter().find(|lease| lease.is_hosted()) else {
+            return Self::default();
+        };
+        let holds = leases.iter().map(|lease| lease.hold.bound.id).collect();
+        Self { holds, ..Self::on(&hosted.hold.bound.engine) }
+    }
+
+    pub(super) fn on(engine: &Engine) -> Self {
+        Self { host: engine.reporter.host().cloned(), holds: Vec::new() }
+    }
+
+    /// Boxes a future, and polls it only while the process is running. Once that has died, the
+    /// future is dropped and this never returns, so that the calling task cannot carry on.
+    pub fn run<F: Future>(self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        let mut alive = Some(Box::pin(work));
+        poll_fn(move |context| {
+            let Some(work) = &mut alive else { return Poll::Pending };
+            let Some(host) = &self.host else { return work.as_mut().poll(context) };
+
+            let mut output = Poll::Pending;
+            if !host.step(&self.holds, context, &mut |context| output = work.as_mut().poll(context))
+            {
+                alive = None;
+            }
+            output
+        })
+    }
 }
 
-/// Polls `work` only while the client's host is running, and returns `None` once that has died.
-/// Without a host, this just runs the work.
-pub fn run_on_host<F: Future>(
-    locks: &LockClient,
-    work: F,
-) -> impl Future<Output = Option<F::Output>> + use<F> {
-    let host = locks.host.clone();
-    let mut work = Box::pin(work);
-    poll_fn(move |context| {
-        if let Some(host) = &host
-            && !ready!(host.poll_alive(context))
-        {
-            return Poll::Ready(None);
-        }
-        work.as_mut().poll(context).map(Some)
-    })
+impl Lease {
+    /// Returns whether the lock is held in a simulated process. Other locks need no [`Hosting`].
+    #[inline]
+    pub(super) fn is_hosted(&self) -> bool {
+        self.hold.bound.engine.reporter.host().is_some()
+    }
 }

@@ -1,6 +1,7 @@
 //! A read-only handle to a held lock.
 
 use std::fmt;
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -8,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::host::Hosting;
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind, Result};
 use crate::holding::{Hold, HoldingTask, witness};
@@ -469,10 +471,15 @@ impl Lease {
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         let holding = HoldingTask::new(&self.hold);
-        tokio::spawn(witness::enlist(&self.hold, async move {
+        let task = witness::enlist(&self.hold, async move {
             let _holding = holding;
             task.await
-        }))
+        });
+        if self.is_hosted() {
+            tokio::spawn(Hosting::under(slice::from_ref(self)).run(task))
+        } else {
+            tokio::spawn(task)
+        }
     }
 }
 

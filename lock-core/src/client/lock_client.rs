@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::acquire::{Acquire, Defaults};
 use super::guard::LockGuard;
-use super::host::Host;
 use crate::backend::{Capabilities, Capability, Limit, Mode, Occupancy, ProviderInfo};
 use crate::clock::Clock;
 use crate::engine::Engine;
@@ -79,8 +78,6 @@ pub struct LockClient {
     pub(super) defaults: Defaults,
     /// The default metadata, if one is set and the store can keep it.
     pub(super) metadata: Option<Metadata>,
-    /// Set only by the test kit's search.
-    pub(super) host: Option<Arc<dyn Host>>,
 }
 
 impl LockClient {

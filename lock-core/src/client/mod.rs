@@ -18,12 +18,12 @@ mod values;
 mod work;
 
 pub use acquire::Acquire;
-pub use builder::ClientBuilder;
+pub use builder::{ClientBuilder, with_host};
 pub use for_recipes::{
     has_default_metadata, is_fully_renewed, jitter, spawn_before_drain, wait_for_undos,
 };
 pub use guard::LockGuard;
-pub use host::{Host, run_on_host, set_host};
+pub use host::Hosting;
 pub use lease::Lease;
 pub use listing::Listing;
 pub use lock_client::LockClient;

@@ -7,6 +7,7 @@ use tokio::runtime::Handle;
 
 use super::acquire::Acquire;
 use super::guard::LockGuard;
+use super::host::Hosting;
 use crate::acquiring::{Acquisition, Purpose, WaitSettings};
 use crate::backend::{Capability, Claim};
 use crate::engine::{Bound, Margins};
@@ -130,10 +131,24 @@ impl Plan {
     }
 
     pub(super) async fn acquire(self) -> Result<LockGuard> {
+        if self.bound.engine.reporter.host().is_some() {
+            return Hosting::on(&self.bound.engine).run(self.acquire_on_host()).await;
+        }
         let Self { bound, holding, settings, .. } = self;
         let mut acquisition = Acquisition::new(bound, holding, settings);
         let hold = acquisition.run().await?;
         Ok(make_guard(hold, self.renew))
+    }
+
+    /// Like [`acquire`](Self::acquire), in a simulated process, which may delay a failure.
+    async fn acquire_on_host(self) -> Result<LockGuard> {
+        let engine = Arc::clone(&self.bound.engine);
+        let id = self.bound.id;
+        let result = Acquisition::new(self.bound, self.holding, self.settings).run().await;
+        if let Some(delay) = engine.reporter.host().and_then(|host| host.delay_of_failure(id)) {
+            engine.clock.sleep(delay).await;
+        }
+        Ok(make_guard(result?, self.renew))
     }
 
     /// Acquires the lock only to see that the key is free.

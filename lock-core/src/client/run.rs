@@ -11,6 +11,7 @@ use tracing::Instrument;
 
 use super::acquire::Acquire;
 use super::guard::LockGuard;
+use super::host::Hosting;
 use super::lease::Lease;
 use super::work::{release_after_work, run_work};
 use crate::clock::Moment;
@@ -150,7 +151,11 @@ impl Acquire {
         } else {
             Box::pin(plan.acquire().instrument(span.clone())).await?
         };
-        run_under(guard, work, cancelled, grace).instrument(span).await
+        if !guard.is_hosted() {
+            return run_under(guard, work, cancelled, grace).instrument(span).await;
+        }
+        let hosting = Hosting::under(slice::from_ref(&guard));
+        hosting.run(run_under(guard, work, cancelled, grace).instrument(span)).await
     }
 
     /// Like [`run`](Acquire::run), for work that blocks its thread.
@@ -270,7 +275,11 @@ impl LockGuard {
         self.auto_renew();
         let provider = self.hold.bound.engine.provider.info().name();
         let span = tracing::debug_span!("run", key = %self.key(), %provider);
-        run_under(self, work, None, Duration::ZERO).instrument(span).await
+        if !self.is_hosted() {
+            return run_under(self, work, None, Duration::ZERO).instrument(span).await;
+        }
+        let hosting = Hosting::under(slice::from_ref(&self));
+        hosting.run(run_under(self, work, None, Duration::ZERO).instrument(span)).await
     }
 }
 

@@ -73,6 +73,7 @@
 
 mod counts;
 mod event;
+pub(crate) mod host;
 mod local_store;
 mod observer;
 mod queue;

@@ -7,6 +7,7 @@ use tracing::Level;
 use tracing::level_filters::LevelFilter;
 
 use super::event::Event;
+use super::host::Host;
 use super::queue::{EventQueue, QueueHandle, Watched};
 use crate::error::{Error, ErrorKind, Result};
 
@@ -80,10 +81,19 @@ impl<O: Observer + ?Sized> Observer for Arc<O> {
     }
 }
 
-/// Sends events to the log and to the observer's thread.
-#[derive(Clone, Debug, Default)]
+/// Sends events to the log, to the observer's thread and to a simulation.
+#[derive(Clone, Debug)]
 pub(crate) struct Reporter {
     queue: Option<Arc<QueueHandle>>,
+    host: Option<Arc<dyn Host>>,
+    /// The events that those two want.
+    wanted: LevelFilter,
+}
+
+impl Default for Reporter {
+    fn default() -> Self {
+        Self { queue: None, host: None, wanted: LevelFilter::OFF }
+    }
 }
 
 impl Reporter {
@@ -104,7 +114,17 @@ impl Reporter {
                 Error::new(ErrorKind::Misconfigured, "failed to start the observer thread")
                     .with_source(source)
             })?;
-        Ok(Self { queue: Some(handle) })
+        Ok(Self { queue: Some(handle), host: None, wanted: LevelFilter::TRACE })
+    }
+
+    pub(crate) fn with_host(self, host: Arc<dyn Host>) -> Self {
+        Self { host: Some(host), wanted: self.wanted.max(LevelFilter::DEBUG), ..self }
+    }
+
+    /// Returns the simulated process in which the client runs, if any.
+    #[inline]
+    pub(crate) fn host(&self) -> Option<&Arc<dyn Host>> {
+        self.host.as_ref()
     }
 
     /// Returns whether there is an observer.
@@ -115,13 +135,16 @@ impl Reporter {
     /// Returns whether an observer or the log wants events of this level.
     #[inline]
     pub(crate) fn is_listening(&self, level: Level) -> bool {
-        self.is_observed() || LevelFilter::current() >= level
+        self.wanted >= level || LevelFilter::current() >= level
     }
 
     /// Sends an event to the log and the observer. Check [`is_listening`](Self::is_listening) first
     /// to avoid building events needlessly.
     pub(crate) fn report(&self, event: Event) {
         event.trace();
+        if let Some(host) = self.host().filter(|_| event.kind().level() <= Level::DEBUG) {
+            host.on_event(&event);
+        }
         let Some(queue) = &self.queue else { return };
         if let Err(event) = queue.put(event) {
             event.count_as_dropped();

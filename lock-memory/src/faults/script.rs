@@ -127,7 +127,7 @@ pub struct Faults {
 #[derive(Debug, Default)]
 struct Script {
     /// One-shot faults, each consumed by a single call.
-    faults: VecDeque<(Verb, Fault)>,
+    faults: VecDeque<(Verb, Fault, Option<Report>)>,
     /// Permanent faults, applied when `faults` has none for a call.
     permanent: Vec<(Verb, Fault)>,
     /// While this is set, every call fails and the other faults wait.
@@ -135,6 +135,15 @@ struct Script {
     calls: Vec<Call>,
     /// Keeps muted subscriptions open.
     muted: Vec<SignalSender>,
+}
+
+/// A function that is told the key of the call that a fault hits.
+struct Report(Box<dyn FnOnce(&LockKey) + Send>);
+
+impl fmt::Debug for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Report")
+    }
 }
 
 impl Faults {
@@ -165,7 +174,18 @@ impl Faults {
     /// # }
     /// ```
     pub fn next(&self, verb: Verb, calls: usize, fault: Fault) {
-        self.script().faults.extend((0..calls).map(|_| (verb, fault.clone())));
+        self.script().faults.extend((0..calls).map(|_| (verb, fault.clone(), None)));
+    }
+
+    /// Like [`next`](Self::next) for one call, which is reported. It is not public API.
+    #[doc(hidden)]
+    pub fn __next_reported(
+        &self,
+        verb: Verb,
+        fault: Fault,
+        report: impl FnOnce(&LockKey) + Send + 'static,
+    ) {
+        self.script().faults.push_back((verb, fault, Some(Report(Box::new(report)))));
     }
 
     /// Injects a fault into every call of an operation, until [`clear`](Faults::clear) is called.
@@ -273,10 +293,15 @@ impl Faults {
         if script.is_down {
             return (index, Some(Fault::unavailable()));
         }
-        let position = script.faults.iter().position(|(one, _)| *one == verb);
-        let next = position.and_then(|at| script.faults.remove(at));
-        let permanent = script.permanent.iter().find(|(one, _)| *one == verb).cloned();
-        (index, next.or(permanent).map(|(_, fault)| fault))
+        let position = script.faults.iter().position(|(one, ..)| *one == verb);
+        let Some((_, fault, report)) = position.and_then(|at| script.faults.remove(at)) else {
+            let permanent = script.permanent.iter().find(|(one, _)| *one == verb);
+            return (index, permanent.map(|(_, fault)| fault.clone()));
+        };
+        if let Some(Report(report)) = report {
+            report(key);
+        }
+        (index, Some(fault))
     }
 
     /// Fails if the store is down. This is for operations that have no verb, and are not logged.

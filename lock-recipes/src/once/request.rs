@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use lock_core::__client::run_on_host;
+use lock_core::__client::Hosting;
 use lock_core::observe::RunOutcome;
 use lock_core::{Capability, Error, ErrorKind, Lease, LockKey, Result};
 use serde::Serialize;
@@ -227,7 +227,7 @@ impl<const IS_READY: bool> OnceRequest<IS_READY> {
 
         let lock_key = LockKey::new(once.lock_key(&self.key))?;
         let fingerprint = self.payload?.finalize().into();
-        let locks = once.locks.clone();
+        let hosting = Hosting::of(&once.locks);
         let call = Call { once, key: self.key, lock_key, fingerprint, wait, codec };
 
         // Dropping this future drops `_alive`, which tells the task that nobody is waiting.
@@ -247,11 +247,11 @@ impl<const IS_READY: bool> OnceRequest<IS_READY> {
             Ok(reply)
         };
 
-        let task = tokio::spawn(run_on_host(&locks, task.in_current_span()));
+        let task = tokio::spawn(hosting.run(task.in_current_span()));
         match task.await.map_err(|error| error.try_into_panic()) {
-            Ok(Some(result)) => result,
+            Ok(result) => result,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
-            Ok(None) | Err(Err(_)) => Err(shutting_down().into()),
+            Err(Err(_)) => Err(shutting_down().into()),
         }
     }
 }

@@ -1,22 +1,26 @@
 //! One run: a store, the replicas that share it, and the injection of incidents.
 
 use std::array;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use lock_core::__client::{run_on_host, set_host};
+use lock_core::__client::{Hosting, with_host};
 use lock_core::__private::spawn;
+use lock_core::backend::Inspect as _;
 use lock_core::clock::TokioClock;
 use lock_core::{ClientBuilder, LockClient};
-use lock_memory::{Fault, MemoryProvider};
+use lock_memory::{Fault, MemoryProvider, Verb};
 use tokio::time::sleep;
 
+use super::deadlock::History;
 use super::incident::{Incident, Trouble};
 use super::join::join;
 use super::keys::{Keys, stands_for};
 use super::link::Link;
 use super::replica::{Process, Replica, Stop};
+use super::timeline::Timeline;
 use super::trap::Trap;
+use super::world::World;
 
 /// Five seconds before Monday, 1 January 2024, in UTC. Most schedules then have an occurrence while
 /// incidents are happening. Users' saved failures depend on this date.
@@ -24,11 +28,9 @@ const START: Duration = Duration::from_secs(1_704_067_200 - 5);
 
 #[derive(Clone)]
 pub(super) struct Cluster<const REPLICAS: usize> {
-    store: MemoryProvider,
+    pub(super) world: Arc<World>,
     replicas: [Arc<Replica>; REPLICAS],
     options: fn(ClientBuilder) -> ClientBuilder,
-    keys: Keys,
-    traps: Arc<[Trap]>,
 }
 
 impl<const REPLICAS: usize> Cluster<REPLICAS> {
@@ -36,28 +38,29 @@ impl<const REPLICAS: usize> Cluster<REPLICAS> {
     pub(super) fn start(
         incidents: &[Incident],
         options: fn(ClientBuilder) -> ClientBuilder,
+        timeline: Timeline,
+        history: History,
     ) -> Self {
         let clock = TokioClock::starting_at(SystemTime::UNIX_EPOCH + START);
-        let cluster = Self {
+        let world = Arc::new(World {
             store: MemoryProvider::builder().clock(clock).as_stand_in().build(),
-            replicas: array::from_fn(|_| Arc::default()),
-            options,
             keys: Keys::default(),
             traps: incidents.iter().filter_map(trap).collect(),
-        };
+            timeline: Arc::new(timeline),
+            history: Mutex::new(history),
+        });
+        let replica = |number| Arc::new(Replica::new(number, Arc::clone(&world.timeline)));
+
+        let cluster = Self { replicas: array::from_fn(replica), world, options };
         for &incident in incidents {
             spawn(cluster.clone().inject(incident));
         }
         cluster
     }
 
-    pub(super) fn keys(&self) -> &Keys {
-        &self.keys
-    }
-
     /// Returns a client for each replica, which crashes and pauses only cut off.
     pub(super) fn clients(&self) -> [LockClient; REPLICAS] {
-        self.replicas.each_ref().map(|replica| self.client(self.link(replica.immortal())))
+        self.replicas.each_ref().map(|replica| self.client(replica.immortal()))
     }
 
     /// Runs the service on every replica, until each has returned.
@@ -71,61 +74,85 @@ impl<const REPLICAS: usize> Cluster<REPLICAS> {
     /// Runs the service on one replica, and again after each crash.
     async fn serve<T>(&self, replica: usize, service: &impl AsyncFn(usize, LockClient) -> T) -> T {
         loop {
-            let link = self.link(self.replicas[replica].start().await);
-            let mut locks = self.client(link.clone());
-            set_host(&mut locks, Arc::new(link));
-            if let Some(output) = run_on_host(&locks, service(replica, locks.clone())).await {
-                return output;
+            let process = self.replicas[replica].start().await;
+            let locks = self.client(process.clone());
+            tokio::select! {
+                biased;
+                output = Hosting::of(&locks).run(service(replica, locks.clone())) => return output,
+                () = process.crash() => {}
             }
         }
     }
 
-    fn link(&self, process: Process) -> Link {
-        Link {
-            store: self.store.clone(),
-            process,
-            keys: self.keys.clone(),
-            traps: Arc::clone(&self.traps),
-        }
-    }
-
-    fn client(&self, link: Link) -> LockClient {
-        let network = link.process.replica.network.clone();
-        let client = (self.options)(LockClient::builder(network.around(link))).build();
-        client
+    fn client(&self, process: Process) -> LockClient {
+        let network = process.replica.network.clone();
+        let link = Link { world: Arc::clone(&self.world), process };
+        let builder = (self.options)(LockClient::builder(network.around(link.clone())));
+        with_host(builder, Arc::new(link))
+            .build()
             .unwrap_or_else(|error| panic!("the options of `Search::client` are invalid: {error}"))
     }
 
     /// Waits for the incident's time, and makes it happen.
     async fn inject(self, incident: Incident) {
         let millis = Duration::from_millis;
-        let network = |replica: usize| &self.replicas[replica].network;
+        let stop = |replica: usize, stop| self.replicas[replica].stop(stop, format_args!(""));
         sleep(millis(incident.at_ms)).await;
 
         match incident.trouble {
-            Trouble::Expiry { key: name } => {
-                let keys = self.keys.all().into_iter().filter(|key| stands_for(name, key));
-                keys.for_each(|key| self.store.expire_now(key));
-            }
-            Trouble::Outage { replica, ms } => {
-                network(replica).set_down(true);
-                sleep(millis(ms)).await;
-                network(replica).set_down(false);
-            }
-            Trouble::LostResponse { replica, verb } => {
-                network(replica).next(verb, 1, Fault::LoseAnswer);
-            }
+            Trouble::Expiry { key } => self.expire(key).await,
+            Trouble::Outage { replica, ms } => self.cut_off(replica, millis(ms)).await,
+            Trouble::LostResponse { replica, verb } => self.spoil(replica, verb, Fault::LoseAnswer),
             Trouble::LateResponse { replica, verb, ms } => {
-                network(replica).next(verb, 1, Fault::DelayAnswer(millis(ms)));
+                self.spoil(replica, verb, Fault::DelayAnswer(millis(ms)));
             }
             Trouble::LateRequest { replica, verb, ms } => {
-                network(replica).next(verb, 1, Fault::Late(millis(ms)));
+                self.spoil(replica, verb, Fault::Late(millis(ms)));
             }
-            Trouble::Crash { replica, ms } => self.replicas[replica].stop(Stop::Crash(millis(ms))),
-            Trouble::Pause { replica, ms } => self.replicas[replica].stop(Stop::Pause(millis(ms))),
+            Trouble::Crash { replica, ms } => stop(replica, Stop::Crash(millis(ms))),
+            Trouble::Pause { replica, ms } => stop(replica, Stop::Pause(millis(ms))),
             // Their traps exist from the start, so that they can catch the very first grant.
             Trouble::HolderCrash { .. } | Trouble::HolderPause { .. } => {}
         }
+    }
+
+    /// Ends the leases on the keys for which this name stands.
+    async fn expire(&self, name: &str) {
+        let World { store, keys, timeline, .. } = &*self.world;
+        for key in keys.all().iter().filter(|key| stands_for(name, key.as_str())) {
+            let occupancy = store.inspect(key).await.expect("the memory store does not fail");
+            occupancy.holders().iter().for_each(|holder| timeline.expiry(holder.owner()));
+            store.expire_now(key);
+        }
+    }
+
+    async fn cut_off(&self, replica: usize, time: Duration) {
+        let network = &self.replicas[replica].network;
+        let timeline = &self.world.timeline;
+
+        network.set_down(true);
+        timeline.incident(replica, time, format_args!("is cut off from the store for {time:?}"));
+        sleep(time).await;
+        network.set_down(false);
+        timeline.note(replica, format_args!("can reach the store again"));
+    }
+
+    /// Makes a fault wait for the replica's next request of this kind.
+    fn spoil(&self, replica: usize, verb: Verb, fault: Fault) {
+        let (what, time) = match fault {
+            Fault::DelayAnswer(time) => (format!("its response is {time:?} late"), time),
+            Fault::Late(time) => (format!("it arrives {time:?} late"), time),
+            _ => ("its response is lost".to_owned(), Duration::ZERO),
+        };
+        let timeline = Arc::clone(&self.world.timeline);
+        self.replicas[replica].network.__next_reported(verb, fault, move |key| {
+            let key = key.as_str();
+            timeline.incident(
+                replica,
+                time,
+                format_args!("sends {verb:?} for {key:?}, and {what}"),
+            );
+        });
     }
 }
 

@@ -73,16 +73,17 @@ pub enum Trouble {
         /// The delay, in milliseconds.
         ms: u64,
     },
-    /// A replica's future is dropped, and nothing more from its client reaches the store, so its
-    /// locks stay held until they expire. The replica then starts again with a new client, unless
-    /// it had already returned.
+    /// A replica's future and the work under its locks are dropped, and nothing more from its
+    /// client reaches the store, so its locks stay held until they expire. The replica then starts
+    /// again with a new client, unless it had already returned.
     Crash {
         /// The replica that crashes.
         replica: usize,
         /// The time until it starts again, in milliseconds.
         ms: u64,
     },
-    /// A replica's future is not polled, and none of its leases is renewed.
+    /// A replica's future and the work under its locks are not polled, and none of its leases is
+    /// renewed.
     Pause {
         /// The replica that is paused.
         replica: usize,

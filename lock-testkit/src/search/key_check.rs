@@ -64,10 +64,10 @@ pub(super) fn report_run(incidents: &[Incident], keys: &Keys) {
     tally.has_run_undisturbed |= incidents.is_empty();
 
     for key in keys.all() {
-        tally.unused.retain(|name| !stands_for(name, &key));
+        tally.unused.retain(|name| !stands_for(name, key.as_str()));
         // A marker would be bad advice.
-        if tally.examples.len() < MAX_EXAMPLES && !key.contains("/done/") {
-            tally.examples.insert(key);
+        if tally.examples.len() < MAX_EXAMPLES && !key.as_str().contains("/done/") {
+            tally.examples.insert(key.to_string());
         }
     }
 }

@@ -1,21 +1,21 @@
 //! The keys that a run has tried to lock, and which of them an incident's key stands for.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 use lock_core::__private::locked;
 use lock_core::LockKey;
 
-/// The keys that the store has been asked for in one run. Clones share them.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Keys(Arc<Mutex<BTreeSet<String>>>);
+/// The keys that the store has been asked for in one run.
+#[derive(Debug, Default)]
+pub(super) struct Keys(Mutex<BTreeSet<LockKey>>);
 
 impl Keys {
     pub(super) fn insert(&self, key: &LockKey) {
-        locked(&self.0).insert(key.to_string());
+        locked(&self.0).insert(key.clone());
     }
 
-    pub(super) fn all(&self) -> Vec<String> {
+    pub(super) fn all(&self) -> Vec<LockKey> {
         locked(&self.0).iter().cloned().collect()
     }
 }

@@ -1,46 +1,41 @@
-//! A process's access to the store, which ends when the process stops. It also shows the traps what
-//! the process does.
+//! A process's access to the store, which ends when the process stops. It also shows the traps and
+//! the timeline what the store does.
 
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
-use lock_core::__client::Host;
 use lock_core::backend::{
-    Attempt, Claim, Effect, FencingFloor, HandOver, Hints, ProviderInfo, Queue, Release, Renewal,
-    Subscription, Transfer, Ttl, ValueWrite, Values, async_trait,
+    Attempt, Claim, Effect, FencingFloor, Grant, HandOver, Hints, ProviderInfo, Queue, Release,
+    Renewal, Subscription, Transfer, Ttl, ValueWrite, Values, async_trait,
 };
 use lock_core::{
-    Error, ErrorKind, FencedValue, FencingToken, Lock, LockKey, LockProvider, Result,
-    ValueSnapshot, ValueVersion, forward,
+    Error, ErrorKind, FencedValue, FencingToken, Lock, LockKey, LockProvider, OwnerFingerprint,
+    Result, ValueSnapshot, ValueVersion, forward,
 };
 use lock_memory::MemoryProvider;
 use tokio::task::yield_now;
 
-use super::keys::Keys;
 use super::replica::Process;
-use super::trap::Trap;
+use super::world::World;
 
 /// The store, as one process sees it.
 ///
 /// The network's faults wrap this, so even a late request is refused if its sender has stopped.
 #[derive(Clone, Debug)]
 pub(super) struct Link {
-    pub(super) store: MemoryProvider,
+    pub(super) world: Arc<World>,
     pub(super) process: Process,
-    pub(super) keys: Keys,
-    pub(super) traps: Arc<[Trap]>,
 }
 
 impl Link {
     /// Returns the store, if the process is running.
     async fn reach(&self) -> Result<&MemoryProvider> {
-        // A stopped process must not act on the error. Its own future is not polled again until it
-        // resumes, so only the client's background tasks get past this while it is stopped.
+        // A stopped process must not act on the error. Its calls are not polled again until it
+        // resumes, so only background tasks get past this while it is stopped.
         if !self.process.is_running() {
             yield_now().await;
         }
         if self.process.is_running() {
-            return Ok(&self.store);
+            return Ok(&self.world.store);
         }
         let error = Error::new(ErrorKind::Unavailable, "injected: the replica has stopped");
         Err(error.with_effect(Effect::NotApplied))
@@ -49,17 +44,8 @@ impl Link {
     /// Like [`reach`](Self::reach), for a request that can spring a trap.
     async fn reach_to_write(&self, key: &LockKey) -> Result<&MemoryProvider> {
         self.reach().await?;
-        self.traps.iter().for_each(|trap| trap.before_write(&self.process.replica, key));
+        self.world.traps.iter().for_each(|trap| trap.before_write(&self.process.replica, key));
         self.reach().await
-    }
-}
-
-impl Host for Link {
-    fn poll_alive(&self, context: &mut Context<'_>) -> Poll<bool> {
-        if self.process.is_running() {
-            self.traps.iter().for_each(|trap| trap.before_poll(&self.process.replica));
-        }
-        self.process.poll_alive(context)
     }
 }
 
@@ -70,17 +56,18 @@ fn missing() -> Error {
 #[deny(clippy::missing_trait_methods)]
 impl LockProvider for Link {
     fn info(&self) -> &ProviderInfo {
-        self.store.info()
+        self.world.store.info()
     }
 
     fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
         let key = claim.key().clone();
-        Arc::new(LinkedLock { link: self.clone(), key, lock: self.store.lock(claim) })
+        let owner = claim.owner_token().fingerprint();
+        Arc::new(LinkedLock { link: self.clone(), key, owner, lock: self.world.store.lock(claim) })
     }
 
     // The faults around a link hide both of these from the client.
-    forward!(|this| this.store => RenewBatch, Batch);
-    forward!(|this| this.store => intercept Inspect, List, Revoke, Values, Examine);
+    forward!(|this| this.world.store => RenewBatch, Batch);
+    forward!(|this| this.world.store => intercept Inspect, List, Revoke, Values, Examine);
 }
 
 forward!(impl Inspect, List, Revoke, Examine for Link: |this| this.reach().await?, else missing());
@@ -106,31 +93,33 @@ impl Values for Link {
 struct LinkedLock {
     link: Link,
     key: LockKey,
+    owner: OwnerFingerprint,
     lock: Arc<dyn Lock>,
 }
 
 impl LinkedLock {
     async fn attempt(&self, request: impl Future<Output = Result<Attempt>>) -> Result<Attempt> {
         self.link.reach_to_write(&self.key).await?;
-        self.link.keys.insert(&self.key);
+        self.link.world.keys.insert(&self.key);
         let attempt = request.await?;
-        if matches!(attempt, Attempt::Granted(_)) {
-            self.report_grant();
+        if let Attempt::Granted(grant) = attempt {
+            self.report_grant(self.owner, grant);
         }
         Ok(attempt)
     }
 
     async fn give_up<T>(&self, request: impl Future<Output = Result<T>>) -> Result<T> {
-        let Link { process, traps, .. } = &self.link;
+        let Link { world, process } = &self.link;
         self.link.reach_to_write(&self.key).await?;
         let response = request.await?;
-        traps.iter().for_each(|trap| trap.after_release(&process.replica, &self.key));
+        world.traps.iter().for_each(|trap| trap.after_release(&process.replica, &self.key));
         Ok(response)
     }
 
-    fn report_grant(&self) {
-        let Link { process, traps, .. } = &self.link;
-        traps.iter().for_each(|trap| trap.after_grant(&process.replica, &self.key));
+    fn report_grant(&self, owner: OwnerFingerprint, grant: Grant) {
+        let Link { world, process } = &self.link;
+        world.timeline.grant(process.replica.number, &self.key, owner, grant);
+        world.traps.iter().for_each(|trap| trap.after_grant(&process.replica, &self.key));
     }
 }
 
@@ -147,7 +136,11 @@ impl Lock for LinkedLock {
     }
 
     async fn release(&self) -> Result<Release> {
-        self.give_up(self.lock.release()).await
+        let release = self.give_up(self.lock.release()).await?;
+        if release != Release::NotHeld {
+            self.link.world.timeline.release(self.owner);
+        }
+        Ok(release)
     }
 
     fn has_met_rival(&self) -> bool {
@@ -181,8 +174,9 @@ impl HandOver for LinkedLock {
     async fn hand_over(&self, next: &Claim) -> Result<Transfer> {
         let request = self.lock.as_hand_over().ok_or_else(missing)?.hand_over(next);
         let transfer = self.give_up(request).await?;
-        if matches!(transfer, Transfer::Granted { .. }) {
-            self.report_grant();
+        if let Transfer::Granted { grant, .. } = transfer {
+            self.link.world.timeline.release(self.owner);
+            self.report_grant(next.owner_token().fingerprint(), grant);
         }
         Ok(transfer)
     }

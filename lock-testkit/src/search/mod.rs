@@ -3,7 +3,9 @@
 //! [`incidents`] generates lists of crashes, pauses, outages, expired leases, and lost or late
 //! messages. [`simulate_each`] runs three replicas of your service in simulated time, and injects
 //! one such list. Your test then checks what the service did. If that fails, proptest shrinks the
-//! list and prints it, and passing it to `simulate_each` replays the failure.
+//! list and prints it. Passing that list to `simulate_each` replays the failure, and prints a
+//! timeline to standard error. Runs print nothing while proptest is trying or shrinking a list from
+//! `incidents` on their thread.
 //!
 //! Use a [`Search`] to change the number of replicas, their clients' options or the timing.
 //!
@@ -36,19 +38,26 @@
 //! ```
 
 mod cluster;
+mod deadlock;
 mod generate;
+mod host;
 mod incident;
 mod join;
 mod key_check;
 mod keys;
 mod link;
 mod replica;
+mod searching;
 mod shrink;
+mod timeline;
 mod trap;
+mod world;
 
 use std::convert::identity;
+use std::pin::pin;
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use lock_core::{ClientBuilder, LockClient};
 pub use lock_memory::Verb;
 use proptest::strategy::Strategy;
@@ -56,8 +65,11 @@ use tokio::runtime::{Builder, Handle};
 use tokio::time::timeout;
 
 use cluster::Cluster;
+use deadlock::History;
 pub use incident::{Incident, Trouble};
 use key_check::KeyCheck;
+use searching::Searching;
+use timeline::Timeline;
 
 /// Generates lists of incidents for a service that locks these keys.
 ///
@@ -77,8 +89,9 @@ pub fn incidents(keys: &'static [&'static str]) -> impl Strategy<Value = Vec<Inc
 ///
 /// # Panics
 ///
-/// Panics if it is called inside a tokio runtime, if an incident names a replica above 2, or if a
-/// replica has not returned after an hour of simulated time.
+/// Panics if it is called inside a tokio runtime, if an incident names a replica above 2, if the
+/// run has had a [deadlock](Search::allow_deadlocks), or if a replica has not returned after an
+/// hour of simulated time.
 #[track_caller]
 pub fn simulate_each<T>(
     incidents: &[Incident],
@@ -139,6 +152,7 @@ pub struct Search<const REPLICAS: usize = 3> {
     period: Duration,
     longest_delay: Duration,
     limit: Duration,
+    history: fn() -> History,
 }
 
 impl<const REPLICAS: usize> Search<REPLICAS> {
@@ -150,6 +164,7 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
             period: Duration::from_secs(20),
             longest_delay: LockClient::DEFAULT_TTL.saturating_mul(2),
             limit: Duration::from_secs(3_600),
+            history: History::default,
         }
     }
 
@@ -182,10 +197,26 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
         self
     }
 
+    /// Lets a run pass although it has had a deadlock.
+    ///
+    /// By default, a run fails if holders have waited for each other's keys for 20 seconds, with no
+    /// incident in effect, until a wait failed and its holder released its lock at that instant.
+    /// Each of the other waits must belong to the work of `run` under the lock in question, or be
+    /// followed by that lock's release in the same way. Unrelated tasks, standby candidates and
+    /// code that backs off sooner therefore pass.
+    ///
+    /// To tell a release that follows from the failure from one that coincides with it, the search
+    /// delays the failure of such a wait by a few milliseconds. This method turns that off too.
+    pub const fn allow_deadlocks(mut self) -> Self {
+        self.history = History::allowing_deadlocks;
+        self
+    }
+
     /// Generates lists of up to eight incidents for a service that locks these keys.
     ///
     /// Lost responses and delays hit acquisitions, renewals, releases, hand-overs and writes of
-    /// fenced values. For a job, an election or a `Once`, give its name as the key.
+    /// fenced values. For a job, an election or a `Once`, give its name as the key. If there are
+    /// several keys, most lists concentrate on up to three of them.
     ///
     /// If no run of a search has locked one of the keys, proptest aborts before the last case, with
     /// a message that lists the keys that were locked. This catches a mistyped key, provided that
@@ -215,9 +246,15 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
     /// The closure gets the replica's number and its client. After a crash, it is called again with
     /// a new client, so keep whatever survives a crash, such as a fake database, outside it.
     ///
-    /// **Crashes and pauses do not stop tasks that the service has spawned itself**, with
-    /// `tokio::spawn` or `Lease::spawn`. Those are only cut off from the store. The work of
-    /// `Responses` does stop with its replica.
+    /// Crashes and pauses stop the closure's future. In tasks that the service has spawned, they
+    /// stop every acquisition, and the work of `run`, `Lease::spawn` and the recipes. After a crash,
+    /// that work is dropped and the call never returns.
+    ///
+    /// **The rest of a spawned task keeps running**, and is only cut off from the store. That
+    /// includes its code between `acquire` and `release`, and any task that the work starts with
+    /// `tokio::spawn`. What a task owns outside the work is not dropped by a crash, so it must not
+    /// hold a mutex of your fakes across such a call. The closure of `run_blocking` takes no
+    /// simulated time, and is never interrupted.
     ///
     /// Each call has its own runtime with paused time, and a new memory store that the replicas
     /// share and that claims [`CrossProcess`](lock_core::Capability::CrossProcess). The same
@@ -230,8 +267,10 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
     /// # Panics
     ///
     /// Panics if it is called inside a tokio runtime, if an incident names a replica that does not
-    /// exist, if the [client's options](Self::client) are invalid, or if a replica has not returned
-    /// within the [limit](Self::limit).
+    /// exist, if the [client's options](Self::client) are invalid, if the run has had a
+    /// [deadlock](Self::allow_deadlocks), or if a replica has not returned within the
+    /// [limit](Self::limit). In the last case, the message names any replicas that wait for each
+    /// other.
     #[track_caller]
     pub fn simulate_each<T>(
         self,
@@ -282,21 +321,25 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
 
         let runtime = Builder::new_current_thread().enable_all().start_paused(true).build();
         let finished = runtime.expect("a runtime should start").block_on(async {
-            let cluster = Cluster::start(incidents, self.client);
-            let finished = timeout(self.limit, service(&cluster)).await;
-            key_check::report_run(incidents, cluster.keys());
-            finished
-        });
+            let is_replay = !Searching::is_under_way();
+            let timeline = if is_replay { Timeline::printed() } else { Timeline::silent() };
+            let cluster = Cluster::start(incidents, self.client, timeline, (self.history)());
 
-        let Ok(output) = finished else {
-            panic!(
-                "the service has not returned after {:?} of simulated time; stop it with \
-                 `tokio::time::timeout` if it serves forever, or raise `Search::limit` if it needs \
-                 longer; otherwise it is stuck, or waiting for real I/O",
-                self.limit
-            );
-        };
-        output
+            // The service outlives the timeout, so that its waits can be described.
+            let mut service = pin!(service(&cluster));
+            let finished = timeout(self.limit, &mut service).await;
+            key_check::report_run(incidents, &cluster.world.keys);
+
+            let history = locked(&cluster.world.history);
+            match history.deadlock() {
+                Some(cycle) => Err(deadlock_message(&cycle)),
+                None => finished.map_err(|_| limit_message(self.limit, history.current_cycle())),
+            }
+        });
+        match finished {
+            Ok(output) => output,
+            Err(message) => panic!("{message}"),
+        }
     }
 }
 
@@ -304,4 +347,21 @@ impl<const REPLICAS: usize> Default for Search<REPLICAS> {
     fn default() -> Self {
         Self::new()
     }
+}
+
+fn deadlock_message(cycle: &str) -> String {
+    format!(
+        "the service had a deadlock until a wait failed: {cycle}; lock the keys in the same order \
+         everywhere or with a `LockSet`, or use `Search::allow_deadlocks` if this is intended"
+    )
+}
+
+fn limit_message(limit: Duration, cycle: Option<String>) -> String {
+    let cycle = cycle.map(|cycle| format!("; these waits form a cycle: {cycle}"));
+    format!(
+        "the service has not returned after {limit:?} of simulated time; stop it with \
+         `tokio::time::timeout` if it serves forever, or raise `Search::limit` if it needs longer; \
+         otherwise it is stuck, or waiting for real I/O{}",
+        cycle.unwrap_or_default()
+    )
 }

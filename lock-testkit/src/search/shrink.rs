@@ -9,6 +9,7 @@ use proptest::strategy::{NewTree, Strategy, ValueTree};
 use proptest::test_runner::{Config, TestRunner};
 
 use super::incident::Incident;
+use super::searching::Searching;
 
 /// The length of a failure that is short enough to read.
 pub(super) const SHORT: usize = 3;
@@ -32,6 +33,7 @@ pub(super) struct Tree<S: Strategy> {
     trials_left: u32,
     short_lists: Arc<S>,
     runner: TestRunner,
+    _searching: Searching,
 }
 
 impl<S: Strategy<Value = Vec<Incident>>> Strategy for OrShorter<S> {
@@ -45,6 +47,7 @@ impl<S: Strategy<Value = Vec<Incident>>> Strategy for OrShorter<S> {
             trials_left: TRIALS,
             short_lists: Arc::clone(&self.short_lists),
             runner: TestRunner::new_with_rng(Config::default(), runner.new_rng()),
+            _searching: Searching::begin(),
         })
     }
 }

@@ -73,7 +73,8 @@ impl Trap {
         }
 
         if holder.steps == self.steps {
-            return self.spring(&mut state, replica);
+            let when = format!("before step {} under {:?}", self.steps + 1, holder.key.as_str());
+            return self.spring(&mut state, replica, &when);
         }
         holder.steps += 1;
         holder.stepped = Instant::now();
@@ -88,7 +89,8 @@ impl Trap {
         let Some(holder) = state.holder(replica) else { return };
         let is_related = *key == holder.key || below(self.name, key.as_str()).is_some();
         if is_related && holder.granted < Instant::now() {
-            self.spring(&mut state, replica);
+            let when = format!("at the end of its work under {:?}", holder.key.as_str());
+            self.spring(&mut state, replica, &when);
         }
     }
 
@@ -100,9 +102,9 @@ impl Trap {
         }
     }
 
-    fn spring(&self, state: &mut State, replica: &Arc<Replica>) {
+    fn spring(&self, state: &mut State, replica: &Arc<Replica>, when: &str) {
         *state = State::Sprung;
-        replica.stop(self.stop);
+        replica.stop(self.stop, format_args!(", {when}"));
     }
 }
 

@@ -1,7 +1,10 @@
 //! The module `search`: what it generates, that a run repeats, and its messages.
 
+mod deadlocks;
 mod keys;
+mod spawned;
 mod stops;
+mod timeline;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -63,6 +66,31 @@ fn default_outages_are_often_short_and_often_outlast_the_ttl() {
     let long = outages.iter().filter(|&&time| time > LockClient::DEFAULT_TTL).count();
     assert!(short > outages.len() / 6, "{short} of {}", outages.len());
     assert!(long > outages.len() / 3, "{long} of {}", outages.len());
+}
+
+#[test]
+fn most_cases_concentrate_on_a_few_of_many_keys() {
+    let strategy = incidents(&["a", "b", "c", "d", "e", "f", "g"]);
+    let mut runner = TestRunner::new(seeded());
+    let key = |incident: &Incident| match incident.trouble {
+        Trouble::Expiry { key }
+        | Trouble::HolderCrash { key, .. }
+        | Trouble::HolderPause { key, .. } => Some(key),
+        _ => None,
+    };
+    let lists =
+        Vec::from_iter((0..1_000).map(|_| strategy.new_tree(&mut runner).unwrap().current()));
+    let count =
+        |is_wanted: &dyn Fn(&[Incident]) -> bool| lists.iter().filter(|it| is_wanted(it)).count();
+
+    for name in ["a", "d", "g"] {
+        let hits = |list: &[Incident]| list.iter().filter(|one| key(one) == Some(name)).count();
+        let aimed = count(&|list| hits(list) >= 3);
+        assert!(aimed >= 60, "only {aimed} cases aim three incidents at {name}");
+    }
+    assert!(count(&|list| BTreeSet::from_iter(list.iter().filter_map(key)).len() > 3) > 0);
+    assert!(count(&|list| list.is_empty()) >= 20);
+    assert_eq!(count(&|list| list.len() > 8), 0);
 }
 
 #[test]

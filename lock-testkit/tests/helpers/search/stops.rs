@@ -11,17 +11,17 @@ use tokio::time::{Instant, sleep};
 
 use super::SECOND;
 
-const MILLI: Duration = Duration::from_millis(1);
+pub(super) const MILLI: Duration = Duration::from_millis(1);
 
 /// What has happened in a run, and how many milliseconds after its first entry.
 #[derive(Clone, Default)]
-struct Log {
+pub(super) struct Log {
     start: Arc<OnceLock<Instant>>,
     entries: Arc<Mutex<Vec<(&'static str, u128)>>>,
 }
 
 impl Log {
-    fn add(&self, event: &'static str) {
+    pub(super) fn add(&self, event: &'static str) {
         let ms = self.start.get_or_init(Instant::now).elapsed().as_millis();
         self.entries.lock().unwrap().push((event, ms));
     }
@@ -31,12 +31,12 @@ impl Log {
     }
 }
 
-fn at(at_ms: u64, trouble: Trouble) -> Incident {
+pub(super) fn at(at_ms: u64, trouble: Trouble) -> Incident {
     Incident { at_ms, trouble }
 }
 
 /// Runs one replica, and returns its log.
-fn log_of(
+pub(super) fn log_of(
     incidents: &[Incident],
     service: impl AsyncFn(LockClient, &Log),
 ) -> Vec<(&'static str, u128)> {

@@ -1,0 +1,69 @@
+//! What a process's client reports to the run, and the steps that its calls may take.
+
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use lock_core::__client::Host;
+use lock_core::__private::locked;
+use lock_core::observe::Event;
+
+use super::link::Link;
+
+impl Host for Link {
+    fn step(
+        &self,
+        holds: &[u64],
+        context: &mut Context<'_>,
+        poll: &mut dyn FnMut(&mut Context<'_>),
+    ) -> bool {
+        let Self { world, process } = self;
+        if process.is_mortal() {
+            if process.is_running() {
+                world.traps.iter().for_each(|trap| trap.before_poll(&process.replica));
+            }
+            match process.poll_alive(context) {
+                Poll::Ready(true) => {}
+                status => return status.is_pending(),
+            }
+        }
+
+        let _working = (!holds.is_empty()).then(|| Working::under(self, holds));
+        poll(context);
+        true
+    }
+
+    fn on_event(&self, event: &Event) {
+        let Self { world, process } = self;
+        // A crash drops the process's futures, but a real one would release nothing.
+        if process.has_crashed() {
+            return locked(&world.history).abandon(event);
+        }
+
+        let replica = process.replica.number;
+        locked(&world.history).add(replica, event, || world.timeline.calm_for());
+        world.timeline.event(replica, event);
+    }
+
+    fn delay_of_failure(&self, id: u64) -> Option<Duration> {
+        locked(&self.world.history).delay_of_failure(id)
+    }
+}
+
+/// Marks a poll of the work under some locks, even if that panics.
+struct Working<'a> {
+    link: &'a Link,
+    holds: &'a [u64],
+}
+
+impl<'a> Working<'a> {
+    fn under(link: &'a Link, holds: &'a [u64]) -> Self {
+        locked(&link.world.history).enter(holds);
+        Self { link, holds }
+    }
+}
+
+impl Drop for Working<'_> {
+    fn drop(&mut self) {
+        locked(&self.link.world.history).leave(self.holds);
+    }
+}
