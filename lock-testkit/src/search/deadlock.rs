@@ -57,7 +57,7 @@ struct Claim {
 struct Span {
     start: Instant,
     end: Option<Instant>,
-    /// Whether it ended by itself, instead of being dropped, cancelled or lost.
+    /// Whether its end is evidence, unlike that of one that was dropped, cancelled or lost.
     is_complete: bool,
 }
 
@@ -107,8 +107,11 @@ impl History {
                 }
                 _ => self.change(id, |claim| &mut claim.wait, |wait| wait.cut(now)),
             },
+            // A crash ends all holds at one instant, and so can the end of a pause.
             EventKind::HoldEnded { outcome: HoldOutcome::GivenBack, .. }
-                if !self.is_work_dropped(id) =>
+                if !self.suspects.is_empty()
+                    && calm_for() >= STUCK_FOR
+                    && !self.is_work_dropped(id) =>
             {
                 self.change(id, |claim| &mut claim.hold, |hold| hold.complete(now));
             }
@@ -116,14 +119,6 @@ impl History {
                 self.change(id, |claim| &mut claim.hold, |hold| hold.cut(now));
             }
             _ => {}
-        }
-    }
-
-    /// Ends the wait or the hold that this event of a crashed process concerns.
-    pub(super) fn abandon(&mut self, event: &Event) {
-        let Some(claim) = event.id().and_then(|id| self.claims.get_mut(&id)) else { return };
-        for span in [&mut claim.wait, &mut claim.hold].into_iter().flatten() {
-            span.end.get_or_insert_with(Instant::now);
         }
     }
 

@@ -235,9 +235,8 @@ fn shutdown_that_releases_two_unrelated_keys_is_harmless() {
 }
 
 #[test]
-fn crash_that_ends_two_unrelated_holds_is_harmless() {
-    let crash = at(62_000, Crash { replica: 1, ms: 1 });
-    let alarm = alarm(SEARCH, &[crash], SECOND, async |locks, order| {
+fn crash_or_pause_that_ends_two_unrelated_holds_at_once_is_harmless() {
+    let service = async |locks: LockClient, order: Order| {
         if order.first == "a" {
             return drop(nested_runs(locks, order).await);
         }
@@ -245,9 +244,11 @@ fn crash_that_ends_two_unrelated_holds_is_harmless() {
             sleep(order.gap).await;
             hold(locks.clone(), Order { first: "a", ..order }, 10 * SECOND).await
         };
-        drop(tokio::join!(hold(locks.clone(), order, 90 * SECOND), later));
-    });
-    assert_eq!(alarm, None);
+        drop(tokio::join!(hold(locks.clone(), order, 72 * SECOND), later));
+    };
+    for trouble in [Crash { replica: 1, ms: 1 }, Pause { replica: 1, ms: 5_000 }] {
+        assert_eq!(alarm(SEARCH, &[at(70_000, trouble)], SECOND, service), None, "{trouble:?}");
+    }
 }
 
 #[test]
