@@ -133,6 +133,7 @@ struct Script {
     /// While this is set, every call fails and the other faults wait.
     is_down: bool,
     calls: Vec<Call>,
+    is_unlogged: bool,
     /// Keeps muted subscriptions open.
     muted: Vec<SignalSender>,
 }
@@ -150,6 +151,13 @@ impl Faults {
     /// Creates an empty script.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Creates an empty script that saves the time of logging its calls. It is not public API.
+    #[doc(hidden)]
+    pub fn __unlogged() -> Self {
+        let script = Script { is_unlogged: true, ..Script::default() };
+        Self { script: Arc::new(Mutex::new(script)) }
     }
 
     /// Injects a fault into the next `calls` calls of an operation, after any faults already queued
@@ -288,8 +296,10 @@ impl Faults {
     /// Records a call and takes the next fault for its operation.
     pub(super) fn begin(&self, verb: Verb, key: &LockKey, at: Moment) -> (usize, Option<Fault>) {
         let mut script = self.script();
-        script.calls.push(Call { at, verb, key: key.clone(), answer: None });
-        let index = script.calls.len() - 1;
+        let index = script.calls.len();
+        if !script.is_unlogged {
+            script.calls.push(Call { at, verb, key: key.clone(), answer: None });
+        }
         if script.is_down {
             return (index, Some(Fault::unavailable()));
         }
@@ -310,13 +320,12 @@ impl Faults {
     }
 
     pub(super) fn finish<T: fmt::Debug>(&self, index: usize, answer: &Result<T>) {
-        let text = match answer {
-            Ok(answer) => format!("{answer:?}"),
-            Err(error) => error.to_string(),
-        };
         // The log may have been cleared while the call was in flight.
         if let Some(call) = self.script().calls.get_mut(index) {
-            call.answer = Some(text);
+            call.answer = Some(match answer {
+                Ok(answer) => format!("{answer:?}"),
+                Err(error) => error.to_string(),
+            });
         }
     }
 

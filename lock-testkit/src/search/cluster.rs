@@ -45,7 +45,7 @@ impl<const REPLICAS: usize> Cluster<REPLICAS> {
         let world = Arc::new(World {
             store: MemoryProvider::builder().clock(clock).as_stand_in().build(),
             keys: Keys::default(),
-            traps: incidents.iter().filter_map(trap).collect(),
+            traps: Mutex::new(incidents.iter().filter_map(trap).collect()),
             timeline: Arc::new(timeline),
             history: Mutex::new(history),
         });

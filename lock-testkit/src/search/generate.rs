@@ -17,6 +17,10 @@ use super::shrink::{OrShorter, SHORT};
 
 const MAX_INCIDENTS: usize = 8;
 
+/// How many incidents are added at most to a case that has a [`Focus`]. More of them find more bugs,
+/// but make the runs longer: eight cost a quarter more time than none.
+const MAX_EXTRAS: usize = 4;
+
 /// The requests that change the store.
 const VERBS: &[Verb] =
     &[Verb::TryAcquire, Verb::Renew, Verb::Release, Verb::HandOver, Verb::WriteValue];
@@ -98,7 +102,7 @@ pub(super) fn lists(
 ) -> impl Strategy<Value = Vec<Incident>> {
     let draw = Arc::new(draw(keys.len(), replicas, period, longest_delay));
     let draws = |lengths: RangeInclusive<usize>| vec(Arc::clone(&draw), lengths);
-    let most_extras = (2 * (keys.len() - 1)).min(MAX_INCIDENTS);
+    let most_extras = (keys.len() - 1).min(MAX_EXTRAS);
     OrShorter {
         lists: lists_of(keys, draws(0..=MAX_INCIDENTS), draws(0..=most_extras)),
         short_lists: Arc::new(lists_of(keys, draws(SHORT..=SHORT), draws(0..=0))),

@@ -19,7 +19,7 @@ impl Host for Link {
         let Self { world, process } = self;
         if process.is_mortal() {
             if process.is_running() {
-                world.traps.iter().for_each(|trap| trap.before_poll(&process.replica));
+                world.each_trap(|trap| trap.before_poll(&process.replica));
             }
             match process.poll_alive(context) {
                 Poll::Ready(true) => {}
@@ -34,14 +34,13 @@ impl Host for Link {
 
     fn on_event(&self, event: &Event) {
         let Self { world, process } = self;
-        // A crash drops the process's futures, but a real one would release nothing.
-        if process.has_crashed() {
-            return locked(&world.history).abandon(event);
-        }
-
         let replica = process.replica.number;
         locked(&world.history).add(replica, event, || world.timeline.calm_for());
-        world.timeline.event(replica, event);
+
+        // A crash drops the process's futures, which a real one could not react to.
+        if !process.has_crashed() {
+            world.timeline.event(replica, event);
+        }
     }
 
     fn delay_of_failure(&self, id: u64) -> Option<Duration> {

@@ -44,7 +44,7 @@ impl Link {
     /// Like [`reach`](Self::reach), for a request that can spring a trap.
     async fn reach_to_write(&self, key: &LockKey) -> Result<&MemoryProvider> {
         self.reach().await?;
-        self.world.traps.iter().for_each(|trap| trap.before_write(&self.process.replica, key));
+        self.world.each_trap(|trap| trap.before_write(&self.process.replica, key));
         self.reach().await
     }
 }
@@ -112,14 +112,14 @@ impl LinkedLock {
         let Link { world, process } = &self.link;
         self.link.reach_to_write(&self.key).await?;
         let response = request.await?;
-        world.traps.iter().for_each(|trap| trap.after_release(&process.replica, &self.key));
+        world.each_trap(|trap| trap.after_release(&process.replica, &self.key));
         Ok(response)
     }
 
     fn report_grant(&self, owner: OwnerFingerprint, grant: Grant) {
         let Link { world, process } = &self.link;
         world.timeline.grant(process.replica.number, &self.key, owner, grant);
-        world.traps.iter().for_each(|trap| trap.after_grant(&process.replica, &self.key));
+        world.each_trap(|trap| trap.after_grant(&process.replica, &self.key));
     }
 }
 

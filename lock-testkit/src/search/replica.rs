@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Arguments;
 use std::future::poll_fn;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -27,15 +28,16 @@ pub(super) struct Replica {
     /// The faults between the replica and the store, which outlast its processes.
     pub(super) network: Faults,
     timeline: Arc<Timeline>,
-    state: Mutex<State>,
+    /// The crashes and pauses in progress. The replica runs again when the last one has ended.
+    stops: AtomicUsize,
+    crashes: AtomicUsize,
+    sleepers: Mutex<Sleepers>,
 }
 
+/// The tasks to wake when the replica stops or continues.
 #[derive(Debug, Default)]
-struct State {
-    /// The crashes and pauses in progress. The replica runs again when the last one has ended.
-    stops: usize,
-    crashes: usize,
-    /// The tasks to wake at the next change, in an order that is the same in every run.
+struct Sleepers {
+    /// In an order that is the same in every run.
     wakers: Vec<Waker>,
     /// The addresses of those wakers, since a service may spawn thousands of tasks.
     known: BTreeSet<usize>,
@@ -43,16 +45,22 @@ struct State {
 
 impl Replica {
     pub(super) fn new(number: usize, timeline: Arc<Timeline>) -> Self {
-        Self { number, network: Faults::new(), timeline, state: Mutex::default() }
+        Self {
+            number,
+            network: Faults::__unlogged(),
+            timeline,
+            stops: AtomicUsize::new(0),
+            crashes: AtomicUsize::new(0),
+            sleepers: Mutex::default(),
+        }
     }
 
     /// Stops the replica at once, and lets it continue in due course. `when` ends the sentence about
     /// that in the timeline.
     pub(super) fn stop(self: &Arc<Self>, stop: Stop, when: Arguments<'_>) {
-        self.change(|state| {
-            state.stops += 1;
-            state.crashes += usize::from(matches!(stop, Stop::Crash(_)));
-        });
+        self.stops.fetch_add(1, Relaxed);
+        self.crashes.fetch_add(usize::from(matches!(stop, Stop::Crash(_))), Relaxed);
+        self.wake();
 
         let (what, time) = match stop {
             Stop::Crash(time) => ("crashes and stays down", time),
@@ -63,10 +71,10 @@ impl Replica {
         let replica = Arc::clone(self);
         spawn(async move {
             sleep(time).await;
-            replica.change(|state| state.stops -= 1);
-            if replica.immortal().is_running() {
+            if replica.stops.fetch_sub(1, Relaxed) == 1 {
                 replica.timeline.note(replica.number, format_args!("runs again"));
             }
+            replica.wake();
         });
     }
 
@@ -74,7 +82,7 @@ impl Replica {
     pub(super) async fn start(self: &Arc<Self>) -> Process {
         let immortal = self.immortal();
         poll_fn(|context| immortal.poll_alive(context)).await;
-        Process { crashes: Some(locked(&self.state).crashes), ..immortal }
+        Process { crashes: Some(self.crashes.load(Relaxed)), ..immortal }
     }
 
     /// Returns a process to which a crash is only a pause.
@@ -82,11 +90,9 @@ impl Replica {
         Process { replica: Arc::clone(self), crashes: None }
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
-        let mut state = locked(&self.state);
-        change(&mut state);
-        state.known.clear();
-        state.wakers.drain(..).for_each(Waker::wake);
+    fn wake(&self) {
+        let Sleepers { wakers, .. } = std::mem::take(&mut *locked(&self.sleepers));
+        wakers.into_iter().for_each(Waker::wake);
     }
 }
 
@@ -100,7 +106,7 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn is_running(&self) -> bool {
-        self.status(&locked(&self.replica.state)) == Poll::Ready(true)
+        self.status() == Poll::Ready(true)
     }
 
     /// Returns whether crashes and pauses stop its code, instead of only cutting it off.
@@ -109,7 +115,7 @@ impl Process {
     }
 
     pub(super) fn has_crashed(&self) -> bool {
-        self.status(&locked(&self.replica.state)) == Poll::Ready(false)
+        self.status() == Poll::Ready(false)
     }
 
     /// Waits until the process has crashed.
@@ -124,17 +130,17 @@ impl Process {
     /// Returns `Pending` while the process is paused, and otherwise whether it is alive. The task
     /// is woken when either changes.
     pub(super) fn poll_alive(&self, context: &mut Context<'_>) -> Poll<bool> {
-        let mut state = locked(&self.replica.state);
-        if state.known.insert(context.waker().data().addr()) {
-            state.wakers.push(context.waker().clone());
+        let mut sleepers = locked(&self.replica.sleepers);
+        if sleepers.known.insert(context.waker().data().addr()) {
+            sleepers.wakers.push(context.waker().clone());
         }
-        self.status(&state)
+        self.status()
     }
 
-    fn status(&self, state: &State) -> Poll<bool> {
-        if self.crashes.is_some_and(|at_start| at_start < state.crashes) {
+    fn status(&self) -> Poll<bool> {
+        if self.crashes.is_some_and(|at_start| at_start < self.replica.crashes.load(Relaxed)) {
             Poll::Ready(false)
-        } else if state.stops > 0 {
+        } else if self.replica.stops.load(Relaxed) > 0 {
             Poll::Pending
         } else {
             Poll::Ready(true)

@@ -2,10 +2,9 @@
 //!
 //! They count the holder's steps instead of its time, so a short step is hit as often as a long one.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::__private::locked;
 use lock_core::LockKey;
 use tokio::time::Instant;
 
@@ -22,7 +21,7 @@ pub(super) struct Trap {
     created: Instant,
     /// How long after its creation the trap ignores grants.
     delay: Duration,
-    state: Mutex<State>,
+    state: State,
 }
 
 #[derive(Debug)]
@@ -44,17 +43,15 @@ struct Holder {
 
 impl Trap {
     pub(super) fn new(name: &'static str, delay: Duration, steps: u32, stop: Stop) -> Self {
-        let state = Mutex::new(State::Waiting);
-        Self { name, steps, stop, created: Instant::now(), delay, state }
+        Self { name, steps, stop, created: Instant::now(), delay, state: State::Waiting }
     }
 
     /// Starts to follow a replica that has just been granted a key, if the trap is waiting for it.
-    pub(super) fn after_grant(&self, replica: &Arc<Replica>, key: &LockKey) {
-        let mut state = locked(&self.state);
-        let is_set = matches!(*state, State::Waiting) && self.created.elapsed() >= self.delay;
+    pub(super) fn after_grant(&mut self, replica: &Arc<Replica>, key: &LockKey) {
+        let is_set = matches!(self.state, State::Waiting) && self.created.elapsed() >= self.delay;
         if is_set && stands_for(self.name, key.as_str()) {
             let now = Instant::now();
-            *state = State::Following(Holder {
+            self.state = State::Following(Holder {
                 replica: Arc::clone(replica),
                 key: key.clone(),
                 granted: now,
@@ -65,16 +62,15 @@ impl Trap {
     }
 
     /// Stops the holder if it is about to take one step too many.
-    pub(super) fn before_poll(&self, replica: &Arc<Replica>) {
-        let mut state = locked(&self.state);
-        let Some(holder) = state.holder(replica) else { return };
+    pub(super) fn before_poll(&mut self, replica: &Arc<Replica>) {
+        let Some(holder) = self.state.holder(replica) else { return };
         if holder.stepped == Instant::now() {
             return;
         }
 
         if holder.steps == self.steps {
             let when = format!("before step {} under {:?}", self.steps + 1, holder.key.as_str());
-            return self.spring(&mut state, replica, &when);
+            return self.spring(replica, &when);
         }
         holder.steps += 1;
         holder.stepped = Instant::now();
@@ -84,26 +80,24 @@ impl Trap {
     ///
     /// That is its first write to the lock or its markers, other than a renewal, after time has
     /// passed. The writes with which a recipe prepares the work come at the instant of the grant.
-    pub(super) fn before_write(&self, replica: &Arc<Replica>, key: &LockKey) {
-        let mut state = locked(&self.state);
-        let Some(holder) = state.holder(replica) else { return };
+    pub(super) fn before_write(&mut self, replica: &Arc<Replica>, key: &LockKey) {
+        let Some(holder) = self.state.holder(replica) else { return };
         let is_related = *key == holder.key || below(self.name, key.as_str()).is_some();
         if is_related && holder.granted < Instant::now() {
             let when = format!("at the end of its work under {:?}", holder.key.as_str());
-            self.spring(&mut state, replica, &when);
+            self.spring(replica, &when);
         }
     }
 
     /// Waits for the next holder, if this one has released its lock without springing the trap.
-    pub(super) fn after_release(&self, replica: &Arc<Replica>, key: &LockKey) {
-        let mut state = locked(&self.state);
-        if state.holder(replica).is_some_and(|holder| holder.key == *key) {
-            *state = State::Waiting;
+    pub(super) fn after_release(&mut self, replica: &Arc<Replica>, key: &LockKey) {
+        if self.state.holder(replica).is_some_and(|holder| holder.key == *key) {
+            self.state = State::Waiting;
         }
     }
 
-    fn spring(&self, state: &mut State, replica: &Arc<Replica>, when: &str) {
-        *state = State::Sprung;
+    fn spring(&mut self, replica: &Arc<Replica>, when: &str) {
+        self.state = State::Sprung;
         replica.stop(self.stop, format_args!(", {when}"));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use lock_core::__private::locked;
 use lock_memory::MemoryProvider;
 
 use super::deadlock::History;
@@ -13,7 +14,15 @@ use super::trap::Trap;
 pub(super) struct World {
     pub(super) store: MemoryProvider,
     pub(super) keys: Keys,
-    pub(super) traps: Vec<Trap>,
+    pub(super) traps: Mutex<Vec<Trap>>,
     pub(super) timeline: Arc<Timeline>,
     pub(super) history: Mutex<History>,
+}
+
+impl World {
+    pub(super) fn each_trap(&self, show: impl Fn(&mut Trap)) {
+        for trap in locked(&self.traps).iter_mut() {
+            show(trap);
+        }
+    }
 }
