@@ -30,8 +30,8 @@ const USAGE: &str = "\
 usage: cargo xtask bench [COMMAND | FILTER...] [--quick] [--baseline PATH]
 
 Without a command, compares each store with its fastest rival. A filter is a store (such as
-`redis`), a scenario (`latency`, `throughput`, `handoff`, `contention`, `replicas`), `loopback`
-or `1ms`.
+`redis`), a scenario (`latency`, `throughput`, `handoff`, `contention`, `contended`, `replicas`),
+`loopback` or `1ms`.
 
 commands:
   one-key          how PostgreSQL slows down with the readers and processes of one key

@@ -30,7 +30,8 @@ pub(crate) struct Sample {
     pub(crate) fairness: Option<f64>,
 }
 
-pub(crate) const ALL: [&Scenario; 5] = [&LATENCY, &THROUGHPUT, &HANDOFF, &CONTENTION, &REPLICAS];
+pub(crate) const ALL: [&Scenario; 6] =
+    [&LATENCY, &THROUGHPUT, &HANDOFF, &CONTENTION, &CONTENDED, &REPLICAS];
 
 /// The scenarios that are quick enough for the main table.
 pub(crate) const QUICK: [&Scenario; 4] = [&LATENCY, &THROUGHPUT, &HANDOFF, &CONTENTION];
@@ -62,6 +63,16 @@ pub(crate) const THROUGHPUT: Scenario = Scenario {
         let turns = team::run(team, this.load_for(this.window))?;
         Ok(Sample { value: turns.len() as f64 / span(&turns), fairness: None })
     },
+};
+
+pub(crate) const CONTENDED: Scenario = Scenario {
+    name: "contended",
+    title: "Cycles/s, 1 key",
+    processes: 2,
+    rounds: 5,
+    load: Load { tasks: 8, is_contended: true, ..Load::ALONE },
+    window: Duration::from_millis(400),
+    ..THROUGHPUT
 };
 
 pub(crate) const HANDOFF: Scenario = Scenario {

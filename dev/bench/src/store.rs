@@ -5,7 +5,7 @@ use std::any::Any;
 use lock_harness::{mysql, postgres, redis};
 
 use crate::library::Library;
-use crate::scenario::{self, CONTENTION, LATENCY, Scenario, THROUGHPUT};
+use crate::scenario::{self, CONTENDED, CONTENTION, LATENCY, Scenario, THROUGHPUT};
 
 pub(crate) struct Store {
     /// The word that selects it on the command line.
@@ -63,7 +63,7 @@ pub(crate) const ALL: &[Store] = &[
         name: "mysql",
         title: "MySQL",
         rival: ("`GET_LOCK`", Library::GetLock),
-        rows: &[&LATENCY, &THROUGHPUT, &CONTENTION],
+        rows: &[&LATENCY, &THROUGHPUT, &CONTENDED, &CONTENTION],
         reach: Reach::Network,
         start: start_mysql,
     },
@@ -89,7 +89,7 @@ pub(crate) const ALL: &[Store] = &[
         name: "sqlite",
         title: "SQLite",
         rival: ("`flock`", Library::Flock),
-        rows: &[&LATENCY],
+        rows: &[&LATENCY, &CONTENDED],
         reach: Reach::Host,
         start: || {
             let directory = lock_harness::directory();
