@@ -64,7 +64,7 @@ impl Fixture {
 
     /// Runs the code under test while advancing the clock by an hour.
     async fn night(&self) -> Result<Night> {
-        let hour = self.clock.advance(Duration::from_secs(3600));
+        let hour = self.clock.advance(Duration::from_hours(1));
         tokio::join!(nightly(&self.locks, self.job()), hour).0
     }
 

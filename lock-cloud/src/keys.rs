@@ -31,7 +31,7 @@ const REPLACEMENT_WAIT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Keys are refreshed this long before they expire, or halfway there if that is later.
-const REFRESH_AHEAD: Duration = Duration::from_secs(5 * 60);
+const REFRESH_AHEAD: Duration = Duration::from_mins(5);
 
 /// How long keys are used that seem to have expired already, as they do if our clock is ahead.
 const MIN_LIFETIME: Duration = Duration::from_secs(5);

@@ -8,7 +8,7 @@ use lock_core::backend::{Effect, ProviderInfo, ProviderUrl, UrlOptions, check_pr
 use lock_core::{Error, ErrorKind, Result};
 use lock_register::{HttpClock, Limits};
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 tokio::task_local! {
     static CONNECTING: ();

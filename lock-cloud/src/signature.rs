@@ -6,7 +6,7 @@ use lock_core::Error;
 use lock_core::backend::Effect;
 
 /// The clouds accept a signature from a clock that is off by five minutes, or by fifteen.
-const HARMLESS: Duration = Duration::from_secs(4 * 60);
+const HARMLESS: Duration = Duration::from_mins(4);
 
 /// Returns an error if the `Date` of a rejection is far enough from our clock to explain it.
 pub fn wrong_clock(date: Option<&str>) -> Option<Error> {

@@ -18,7 +18,7 @@ use lock_register::{Found, HttpClock, Limits, Register, RegisterProvider, Write}
 use tokio::time::{Instant, sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The time that a request takes in each direction.
 const TRAVEL: Duration = Duration::from_millis(3);

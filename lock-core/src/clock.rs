@@ -68,7 +68,7 @@ pub trait Clock: fmt::Debug + Send + Sync + 'static {
     /// # async fn main() {
     ///
     /// let clock = ManualClock::new();
-    /// let hour = Duration::from_secs(3600);
+    /// let hour = Duration::from_hours(1);
     /// let napping = clock.sleep(hour);
     /// clock.advance(hour).await; // takes no real time
     /// napping.await;
@@ -271,8 +271,8 @@ fn system_time() -> Duration {
 /// // In a test with `#[tokio::test(start_paused = true)]`:
 /// let clock = TokioClock::new();
 /// let began = clock.now();
-/// tokio::time::advance(Duration::from_secs(3600)).await; // returns immediately
-/// assert_eq!(clock.now().since(began), Duration::from_secs(3600));
+/// tokio::time::advance(Duration::from_hours(1)).await; // returns immediately
+/// assert_eq!(clock.now().since(began), Duration::from_hours(1));
 /// # }
 /// ```
 #[derive(Clone, Copy, Debug)]
@@ -353,7 +353,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn sleeps_end_at_their_moment_on_tokio_time() {
         let clock = TokioClock::new();
-        let wake = clock.now().after(Duration::from_secs(3600));
+        let wake = clock.now().after(Duration::from_hours(1));
         clock.sleep_until(wake).await;
         assert_eq!(clock.now(), wake);
     }

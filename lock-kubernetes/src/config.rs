@@ -158,7 +158,7 @@ impl KubernetesConfig {
 
     pub(crate) fn check(&self) -> Result<()> {
         self.namespace.as_deref().map_or(Ok(()), check_namespace)?;
-        if self.skew > Duration::from_secs(3_600) {
+        if self.skew > Duration::from_hours(1) {
             return Err(Error::misconfigured("`skew` is out of range; use `0s` to `1h`"));
         }
         if self.client.is_some() && (self.kubeconfig.is_some() || self.context.is_some()) {

@@ -181,6 +181,7 @@ fn unix_millis() -> u128 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis()
 }
 
+#[allow(deprecated, reason = "rustls prefers aws-lc, but our `tls` feature uses ring")]
 async fn child(role: &str, kubeconfig: &Path, key: &str) {
     let mut stopped = signal(SignalKind::terminate()).unwrap();
     if role == "kube-lease-manager" {

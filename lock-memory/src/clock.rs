@@ -36,7 +36,7 @@ const ROUNDS: usize = 16;
 /// let locks = LockClient::new(MemoryProvider::builder().clock(clock.clone()).build());
 /// let guard = locks.lock("report").ttl(Duration::from_secs(60)).acquire().await?;
 ///
-/// clock.advance(Duration::from_secs(3600)).await; // renewed 180 times, without waiting
+/// clock.advance(Duration::from_hours(1)).await; // renewed 180 times, without waiting
 /// assert!(guard.is_held());
 ///
 /// clock.jump(Duration::from_secs(61)); // the machine slept

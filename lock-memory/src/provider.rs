@@ -132,7 +132,7 @@ impl MemoryProvider {
     {
         let key = key.try_into()?;
         let owner = OwnerToken::mint()?;
-        let claim = Claim::new(key, owner, Ttl::new(std::time::Duration::from_secs(3600))?);
+        let claim = Claim::new(key, owner, Ttl::new(std::time::Duration::from_hours(1))?);
         self.inner.apply(|store, now| store.take_over(&claim, now));
         Ok(owner)
     }

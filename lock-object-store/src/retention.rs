@@ -8,7 +8,7 @@ use lock_core::backend::Finding;
 
 use crate::error::header;
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 /// The longest time for which a record is needed: the longest TTL, and a day.
 pub(crate) const LONGEST_KEEP: Duration = Duration::from_secs(366 * DAY.as_secs());

@@ -18,7 +18,7 @@ use crate::retention::Retention;
 const NAME: &str = "probe/verdict";
 
 /// How long a pass counts. The server may be replaced in the meantime.
-const VALID_FOR: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+const VALID_FOR: Duration = Duration::from_hours(30 * 24);
 
 /// How many endpoints of one bucket are remembered.
 const MAX_ENDPOINTS: usize = 16;

@@ -4,8 +4,6 @@
 //! other. The pool decides on TLS and credentials. The [crate documentation](crate#sqlx) explains
 //! how it is shared.
 //!
-//! This module needs Rust 1.94, as sqlx 0.9 does.
-//!
 //! # Examples
 //!
 //! ```no_run

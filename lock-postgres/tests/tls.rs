@@ -152,13 +152,18 @@ async fn url_that_names_a_ca_never_connects_in_plain_text() {
     assert!(error.to_string().contains("name"), "{error}");
 }
 
+#[allow(deprecated, reason = "rustls prefers aws-lc, but our `tls` feature uses ring")]
+fn ring() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// Starts a mock that shows the certificate `server.crt`, but signs with `key`. It reports whether
 /// a client has completed the handshake and begun to log in.
 fn mock_signing_with(
     key: &str,
     version: &'static SupportedProtocolVersion,
 ) -> (Proxy, Arc<AtomicBool>) {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(ring());
     let chain = vec![CertificateDer::from_pem_file(certificate("server.crt")).unwrap()];
     let key = PrivateKeyDer::from_pem_file(certificate(key)).unwrap();
     let key = CertifiedKey::new(chain, provider.key_provider.load_private_key(key).unwrap());
@@ -277,7 +282,8 @@ async fn client_config_turns_tls_on() {
     let trusting = |file| {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(file).unwrap()).unwrap();
-        let tls = rustls::ClientConfig::builder().with_root_certificates(roots);
+        let tls = rustls::ClientConfig::builder_with_provider(Arc::new(ring()));
+        let tls = tls.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
         PostgresProvider::connect(config(&server, "").tls_config(tls.with_no_client_auth()))
     };
     trusting(ca()).await.unwrap();
@@ -318,7 +324,7 @@ async fn replaced_client_certificate_is_read_after_a_rejection() {
 async fn process_environment_and_crypto_provider_are_used() {
     if let Ok(url) = std::env::var("CHILD_URL") {
         if std::env::var_os("CHILD_TLS_1_3").is_some() {
-            let mut provider = rustls::crypto::ring::default_provider();
+            let mut provider = ring();
             provider.cipher_suites.retain(|suite| suite.tls13().is_some());
             provider.install_default().unwrap();
         }

@@ -6,7 +6,7 @@ use lock_core::Error;
 use lock_core::clock::Moment;
 
 /// How long a login may be rejected before the error is returned.
-const TOLERANCE: Duration = Duration::from_secs(5 * 60);
+const TOLERANCE: Duration = Duration::from_mins(5);
 
 /// Tracks the denials during one long-running call.
 #[derive(Default)]

@@ -57,7 +57,7 @@ const MAX_CLOCK_MARGIN: Duration = Duration::from_secs(60);
 /// use leasehold::recipes::{Job, Occurrence, Run};
 /// use leasehold::{Error, LockClient};
 ///
-/// const HOUR: Duration = Duration::from_secs(60 * 60);
+/// const HOUR: Duration = Duration::from_hours(1);
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> leasehold::Result<()> {

@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 ///
 /// use leasehold::recipes::Occurrence;
 ///
-/// let three_o_clock = SystemTime::UNIX_EPOCH + Duration::from_secs(3 * 60 * 60);
+/// let three_o_clock = SystemTime::UNIX_EPOCH + Duration::from_hours(3);
 /// assert_eq!(Occurrence::at(three_o_clock).to_string(), "1970-01-01T03:00:00Z");
 /// ```
 #[derive(Clone, Debug)]
@@ -67,7 +67,7 @@ impl Occurrence {
     ///
     /// use leasehold::recipes::Occurrence;
     ///
-    /// let hour = Occurrence::every(Duration::from_secs(60 * 60));
+    /// let hour = Occurrence::every(Duration::from_hours(1));
     /// assert!(hour.to_string().ends_with(":00:00Z"));
     /// ```
     pub fn every(period: Duration) -> Self {
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn extreme_times_do_not_panic() {
-        let year = Duration::from_secs(366 * 24 * 60 * 60);
+        let year = Duration::from_hours(366 * 24);
         let old = Occurrence::at(SystemTime::UNIX_EPOCH - year);
         let late = Occurrence::at(SystemTime::UNIX_EPOCH + year * 8_100);
         assert!(old != late && old.to_string().ends_with("before 1970"));
@@ -182,7 +182,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn early_tick_belongs_to_the_coming_period() {
-        let day = Duration::from_secs(24 * 60 * 60);
+        let day = Duration::from_hours(24);
         let midnight = SystemTime::UNIX_EPOCH + 10 * day;
         let tick = |time| {
             Occurrence::containing(WallClock::Simulated(time, tokio::time::Instant::now()), day)

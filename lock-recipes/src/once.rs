@@ -43,7 +43,7 @@ use crate::outcome::{Finished, Run, Skipped, Success};
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> leasehold::Result<()> {
 /// let locks = LockClient::new(MemoryProvider::new());
-/// let payments = Once::new(&locks, "payment", Duration::from_secs(24 * 60 * 60))?; // at startup
+/// let payments = Once::new(&locks, "payment", Duration::from_hours(24))?; // at startup
 ///
 /// for _ in 0..2 {
 ///     let paid = payments.run("7f3a", async |_| Ok::<_, Error>("receipt 12")).await?;

@@ -48,7 +48,7 @@ impl Job {
     /// use std::time::{Duration, SystemTime};
     ///
     /// async fn begin_maintenance(job: &leasehold::recipes::Job) -> leasehold::Result<()> {
-    ///     let until = SystemTime::now() + Duration::from_secs(2 * 60 * 60);
+    ///     let until = SystemTime::now() + Duration::from_hours(2);
     ///     job.pause("the database is being upgraded", Some(until)).await
     /// }
     /// ```

@@ -18,9 +18,9 @@ use crate::occurrence::{Occurrence, WallClock, period_start};
 /// ```
 /// use std::time::{Duration, SystemTime};
 ///
-/// let hourly = leasehold::recipes::Schedule::every(Duration::from_secs(60 * 60));
-/// let half_past_midnight = SystemTime::UNIX_EPOCH + Duration::from_secs(30 * 60);
-/// let one_o_clock = SystemTime::UNIX_EPOCH + Duration::from_secs(60 * 60);
+/// let hourly = leasehold::recipes::Schedule::every(Duration::from_hours(1));
+/// let half_past_midnight = SystemTime::UNIX_EPOCH + Duration::from_mins(30);
+/// let one_o_clock = SystemTime::UNIX_EPOCH + Duration::from_hours(1);
 /// assert_eq!(hourly.after(half_past_midnight), Some(one_o_clock));
 /// ```
 #[derive(Clone, Debug)]
@@ -76,7 +76,7 @@ const END: Duration = Duration::from_secs(253_402_300_800);
 
 impl Schedule {
     /// How far [`next`](Self::next) catches up after a long pause.
-    const OLDEST: Duration = Duration::from_secs(24 * 60 * 60);
+    const OLDEST: Duration = Duration::from_hours(24);
 
     /// Creates a schedule that is due at the start of each period, counted from the Unix epoch.
     /// Days therefore start at midnight UTC, and weeks on Thursday.

@@ -92,7 +92,7 @@ impl Job {
     /// async fn clean_up(locks: &LockClient, stop: CancellationToken) -> leasehold::Result<()> {
     ///     let grace = Duration::from_secs(20);
     ///     let job = Job::builder(locks, "clean-up").cancelled_by(stop, grace).build()?;
-    ///     let hourly = Schedule::every(Duration::from_secs(60 * 60));
+    ///     let hourly = Schedule::every(Duration::from_hours(1));
     ///     job.serve(hourly, async |run| {
     ///         println!("cleaning up for {}", run.occurrence());
     ///         std::io::Result::Ok(())

@@ -117,7 +117,7 @@ impl Job {
     /// use std::time::Duration;
     ///
     /// async fn is_healthy(job: &leasehold::recipes::Job) -> leasehold::Result<bool> {
-    ///     let slack = Duration::from_secs(15 * 60);
+    ///     let slack = Duration::from_mins(15);
     ///     Ok(job.status().await?.is_some_and(|status| status.overdue() < Some(slack)))
     /// }
     /// ```

@@ -73,7 +73,7 @@ pub(crate) async fn make_writable(lease: &Lease, seen: ValueSnapshot) -> Result<
 /// Cuts a text to `max` bytes, and marks the cut. A text that was already cut stays as it is.
 pub(crate) fn truncated(mut text: String, max: usize) -> String {
     if text.trim_end_matches('…').len() > max || text.len() > max + '…'.len_utf8() {
-        text.truncate((0..=max).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0));
+        text.truncate(text.floor_char_boundary(max));
         text.push('…');
     }
     text

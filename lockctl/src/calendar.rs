@@ -11,7 +11,7 @@ use leasehold::recipes::{Occurrence, Schedule};
 use crate::args::positive_time;
 use crate::end::{self, Failure};
 
-pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const DAY: Duration = Duration::from_hours(24);
 
 const YEAR: Duration = Duration::from_secs(366 * DAY.as_secs());
 
@@ -66,7 +66,7 @@ impl Unit {
     pub(crate) fn length(self) -> Duration {
         match self {
             Self::Minute => Duration::from_secs(60),
-            Self::Hour => Duration::from_secs(60 * 60),
+            Self::Hour => Duration::from_hours(1),
             Self::Day => DAY,
             Self::Week => 7 * DAY,
             Self::Month => 31 * DAY,

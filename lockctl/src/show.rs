@@ -18,7 +18,7 @@ use crate::{say, table, text};
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A fencing token that seems older than this is a counter, not a timestamp.
-pub(crate) const MAX_AGE: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
+pub(crate) const MAX_AGE: Duration = Duration::from_hours(10 * 365 * 24);
 
 const COLUMNS: [&str; 6] = ["KEY", "HOLDER", "MODE", "HELD FOR", "ENDS IN", "FENCING TOKEN"];
 

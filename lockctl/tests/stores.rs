@@ -158,7 +158,7 @@ fn etcd() {
 fn etcd_that_has_been_in_use_for_a_year() {
     let cluster = etcd::Cluster::single(&[]);
     let home = directory();
-    let last_year = SystemTime::UNIX_EPOCH.elapsed().unwrap() - Duration::from_secs(365 * 86_400);
+    let last_year = SystemTime::UNIX_EPOCH.elapsed().unwrap() - Duration::from_hours(365 * 24);
     cluster.run(&format!("put {}%store/base {}", etcd::PREFIX, last_year.as_micros()));
     let url = format!("{}&{PATIENT}", cluster.url());
     let output = |arguments: &str| {

@@ -4,7 +4,7 @@ description: Installs the compiler, and what `cargo xtask` needs to install serv
 inputs:
   rust:
     description: The compiler. It is pinned, because a new clippy would fail an unchanged commit.
-    default: 1.95.0
+    default: 1.100.1
   cache:
     description: The name of a cache of compiled dependencies. Without one, the job builds from scratch.
     default: ""
@@ -40,7 +40,7 @@ runs:
     - if: runner.os == 'Linux'
       uses: actions/setup-node@v7
       with:
-        node-version: 20
+        node-version: 26
 
     - if: runner.os == 'Linux'
       shell: bash

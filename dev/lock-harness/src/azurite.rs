@@ -45,7 +45,7 @@ impl Server {
         let directory = crate::directory();
         let reserved = Port::reserve();
         let port = reserved.number();
-        let package = tool("LOCK_TEST_AZURITE", "azurite-3.35.0/node_modules/azurite");
+        let package = tool("LOCK_TEST_AZURITE", "azurite-3.38.0/node_modules/azurite");
         // Idle connections must stay open, because a busy Node.js accepts only a few new ones per
         // second. The entry point for blobs alone ignores `--blobKeepAliveTimeout`, so this one
         // also starts the unused services for queues and tables.

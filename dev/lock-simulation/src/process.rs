@@ -15,7 +15,7 @@ use crate::world::{World, date};
 const MILLION: u128 = 1_000_000;
 
 /// No run lasts this long.
-const NEVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const NEVER: Duration = Duration::from_hours(365 * 24);
 
 /// The tasks of a crashed process cannot be found and aborted. Instead, its clock jumps past every
 /// deadline at these times after the crash, so that they and the tasks that they spawn give up.

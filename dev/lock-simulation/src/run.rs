@@ -21,11 +21,11 @@ use crate::workload::App;
 use crate::world::World;
 
 /// How long the applications may take after the last step or fault.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(2 * 60 * 60);
+pub(crate) const PATIENCE: Duration = Duration::from_hours(2);
 
 /// How long background work may go on after the last call. Recording a success is retried for a
 /// minute, and then the release for another.
-const CLEAN_UP: Duration = Duration::from_secs(3 * 60);
+const CLEAN_UP: Duration = Duration::from_mins(3);
 
 pub(crate) const AUDIT_INTERVAL: Duration = Duration::from_secs(1);
 

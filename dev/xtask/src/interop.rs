@@ -10,8 +10,8 @@ use crate::{
 /// Where `dev/bench/src/interop.rs` looks for the libraries.
 const DIRECTORY: &str = "target/interop";
 
-const PYTHON: &str = "redis==8.1.0";
-const NODE: &str = "redlock@4.2.0 ioredis@6.0.0";
+const PYTHON: &str = "redis==8.2.1";
+const NODE: &str = "redlock@4.2.0 ioredis@6.2.0";
 
 /// Installs the libraries with pip and npm, then runs the scenarios that need them.
 pub(crate) fn interop(args: &[&str]) -> Result<ExitCode> {

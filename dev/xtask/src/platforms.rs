@@ -6,37 +6,35 @@ use crate::{
     manifest,
     run::{Result, cargo, run, show, stream, try_all},
     sources,
-    toolchain::{CROSS_COMPILER, MACOS, NEED_THE_AWS_SDK, NEWER_CRATE, Toolchain, WINDOWS},
+    toolchain::{CROSS_COMPILER, MACOS, Toolchain, WINDOWS},
 };
 
 /// How long a build may take to find out that it needs Unix.
-const TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const TIMEOUT: Duration = Duration::from_mins(30);
 
 /// Checks the libraries for both systems and `lockctl` for macOS, and names what it leaves out.
 pub(crate) fn cross_check() -> Result<String> {
     let toolchain = Toolchain::cross()?;
     let check = |target, selection: &str| {
-        let words = format!("check --locked --target {target} --no-default-features {selection}");
+        let words = format!(
+            "check --locked --ignore-rust-version --all-features --target {target} {selection}"
+        );
         without_c_code(toolchain.cargo(&words)?, target)
     };
 
-    let mut libraries = manifest::libraries()?;
-    libraries.retain(|name| name != NEWER_CRATE);
-    let libraries = with_features(&libraries)?;
-    let lockctl = with_features(&["lockctl".to_owned()])?;
+    let libraries = format!("-p {}", manifest::libraries()?.join(" -p "));
     try_all(
         [
             run(check(WINDOWS, &libraries)?),
             // One build, so that they share their dependencies.
-            run(check(MACOS, &format!("{libraries} {lockctl}"))?),
+            run(check(MACOS, &format!("{libraries} -p lockctl"))?),
             needs_unix(check(WINDOWS, "-p lockctl")?),
             needs_unix(check(WINDOWS, "-p lock-harness")?),
         ],
         |outcome| outcome,
     )?;
     Ok(format!(
-        "{WINDOWS} and {MACOS} with Rust {CROSS_COMPILER}; left out: `dynamodb` and `s3`, which \
-         need a newer Rust, and the C code of ring and SQLite"
+        "{WINDOWS} and {MACOS} with Rust {CROSS_COMPILER}; left out: the C code of ring and SQLite"
     ))
 }
 
@@ -48,20 +46,6 @@ pub(crate) fn portable() -> Result<String> {
         "test --locked -p lock-tests --test memory --test register -- --skip memory_threads",
     ))?;
     Ok(format!("{} crates", crates.len()))
-}
-
-/// Returns Cargo's options that select some crates, with the features that the compiler can check.
-fn with_features(crates: &[String]) -> Result<String> {
-    let mut selection = String::new();
-    for name in crates {
-        selection += &format!(" -p {name}");
-        for feature in manifest::features(name)? {
-            if !NEED_THE_AWS_SDK.contains(&feature.as_str()) {
-                selection += &format!(" -F {name}/{feature}");
-            }
-        }
-    }
-    Ok(selection)
 }
 
 /// Keeps build scripts from compiling C code, for which there is no compiler. `cargo check` links

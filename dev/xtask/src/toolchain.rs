@@ -11,14 +11,9 @@ use crate::{
     tools,
 };
 
-/// The features that need Rust 1.94.1, as the AWS SDK does.
-pub(crate) const NEED_THE_AWS_SDK: [&str; 3] = ["aws", "dynamodb", "s3"];
-
-/// The crate that needs it too.
-pub(crate) const NEWER_CRATE: &str = "lock-dynamodb";
-
-/// A version for which conda-forge has the standard library of each of the following targets.
-pub(crate) const CROSS_COMPILER: &str = "1.94.0";
+/// The newest version for which conda-forge has the standard library of each of the following
+/// targets. It is older than our minimum, so its commands need `--ignore-rust-version`.
+pub(crate) const CROSS_COMPILER: &str = "1.96.0";
 
 pub(crate) const ARM: &str = "aarch64-unknown-linux-gnu";
 pub(crate) const MACOS: &str = "aarch64-apple-darwin";
@@ -79,7 +74,7 @@ impl Toolchain {
     }
 }
 
-/// Finds the installed toolchain for a version, such as `1.88.0-x86_64-…` for `1.88`.
+/// Finds the installed toolchain for a version, such as `1.100.1-x86_64-…` for `1.100`.
 fn name_in<'a>(installed: &'a str, version: &str) -> Option<&'a str> {
     let mut names = installed.lines().filter_map(|line| line.split_whitespace().next());
     names.find(|name| {
@@ -94,10 +89,10 @@ mod tests {
 
     #[test]
     fn finds_toolchain_by_version_prefix() {
-        let installed = "stable-x86_64 (active, default)\n1.88.0-x86_64\n1.95-x86_64\n";
-        assert_eq!(name_in(installed, "1.88"), Some("1.88.0-x86_64"));
+        let installed = "stable-x86_64 (active, default)\n1.100.1-x86_64\n1.95-x86_64\n";
+        assert_eq!(name_in(installed, "1.100"), Some("1.100.1-x86_64"));
         assert_eq!(name_in(installed, "1.95"), Some("1.95-x86_64"));
-        assert_eq!(name_in(installed, "1.8"), None);
-        assert_eq!(name_in("", "1.88"), None);
+        assert_eq!(name_in(installed, "1.10"), None);
+        assert_eq!(name_in("", "1.100"), None);
     }
 }

@@ -62,7 +62,7 @@ pub(crate) fn from_npm(name: &str, version: &str) -> Result<PathBuf> {
     let marker = prefix.join("installed");
     if !marker.exists() {
         if output(command("npm --version")).is_err() {
-            return Err(format!("installing {name} needs Node.js 20 and `npm` on the PATH"));
+            return Err(format!("installing {name} needs Node.js 26 and `npm` on the PATH"));
         }
         let options = "--ignore-scripts --no-audit --no-fund --prefix";
         let mut install = command(&format!("npm install {name}@{version} {options}"));

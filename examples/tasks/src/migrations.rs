@@ -29,7 +29,7 @@ pub async fn migrate(
     }
 
     // The wait must cover another replica's migrations. The TTL need not, because `run` renews.
-    let lock = locks.lock("migrations").wait_at_most(Duration::from_secs(30 * 60));
+    let lock = locks.lock("migrations").wait_at_most(Duration::from_mins(30));
     lock.run(|_lease| async {
         // The previous holder may have applied all of the migrations, or only some.
         let applied = database.version().await?;

@@ -20,5 +20,5 @@ pub fn keys<T: Clone + Send + 'static>() -> Keys<T> {
         "failed to get AWS credentials; try `aws sts get-caller-identity` with the same variables \
          and profile"
     };
-    Keys::new(advice, Duration::from_secs(15 * 60))
+    Keys::new(advice, Duration::from_mins(15))
 }

@@ -172,6 +172,7 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(8);
 
     /// Opens a connection through a proxy that accepts it and never responds.
+    #[allow(deprecated, reason = "rustls prefers aws-lc, but our `tls` feature uses ring")]
     async fn connect_through_silent_proxy() -> Result<()> {
         let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
         let proxies = Matcher::builder().https(format!("http://{}", proxy.local_addr().unwrap()));
@@ -179,7 +180,8 @@ mod tests {
         let config = config.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
         let tls = OnceLock::from(TlsConnector::from(Arc::new(config)));
 
-        let settings = Settings { roots: None, tls, proxies: proxies.build(), timeout: LIMIT };
+        let settings =
+            Settings { roots: None, tls, proxies: proxies.build_strict().unwrap(), timeout: LIMIT };
         Connector(Arc::new(settings)).call(Uri::from_static("https://localhost")).await.map(drop)
     }
 

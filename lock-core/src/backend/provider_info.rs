@@ -20,7 +20,7 @@ use crate::value::{LockKey, Ttl};
 /// ```
 /// use lock_core::backend::{ProviderInfo, Ttl};
 ///
-/// let day = Ttl::new(std::time::Duration::from_secs(24 * 60 * 60))?;
+/// let day = Ttl::new(std::time::Duration::from_hours(24))?;
 /// let info = ProviderInfo::new("files").with_fencing(true).with_ttls(Ttl::MIN..=day);
 /// assert_eq!(info.declared().to_string(), "fencing");
 /// assert_eq!(

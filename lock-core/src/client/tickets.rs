@@ -37,7 +37,7 @@ impl LockGuard {
     /// use std::time::Duration;
     ///
     /// async fn begin_export(locks: &leasehold::LockClient) -> leasehold::Result<String> {
-    ///     let lock = locks.lock("export/7").ttl(Duration::from_secs(10 * 60));
+    ///     let lock = locks.lock("export/7").ttl(Duration::from_mins(10));
     ///     let ticket = lock.try_acquire().await?.pass_on().await?;
     ///     Ok(ticket.expose()) // goes into the message for the worker
     /// }

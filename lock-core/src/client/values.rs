@@ -81,7 +81,7 @@ impl Lease {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
-    /// const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+    /// const WEEK: Duration = Duration::from_hours(7 * 24);
     ///
     /// let first = locks.lock("importer").acquire().await?;
     /// let seen = first.set_value(&first.value().await?, "page 12", WEEK).await?;

@@ -88,7 +88,7 @@ impl Machine {
 }
 
 fn in_an_hour() -> String {
-    humantime::format_rfc3339_seconds(SystemTime::now() + Duration::from_secs(3_600)).to_string()
+    humantime::format_rfc3339_seconds(SystemTime::now() + Duration::from_hours(1)).to_string()
 }
 
 const KEYS: [(&str, &str); 2] =

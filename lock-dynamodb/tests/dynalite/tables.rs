@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::support::{self, SERVER, Table, action, call, forward, refusal, response};
 
 const SECOND: Duration = Duration::from_secs(1);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 async fn listed(locks: &LockClient, prefix: &str) -> Vec<String> {
     let mut listing = locks.list(prefix);

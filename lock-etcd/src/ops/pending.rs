@@ -13,7 +13,7 @@ use crate::net::txn::Span;
 /// Returns a time by which a new lease of `ttl` seconds has expired, so that its write would fail.
 fn harmless_from(ttl: i64) -> Instant {
     /// Allows for a delayed grant, and for elections, which restart all leases.
-    const MARGIN: Duration = Duration::from_secs(60 * 60);
+    const MARGIN: Duration = Duration::from_hours(1);
     Instant::now() + Duration::from_secs(u32::try_from(ttl).unwrap_or(u32::MAX).into()) + MARGIN
 }
 

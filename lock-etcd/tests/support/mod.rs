@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A TTL that outlasts any test.
-pub(crate) const TTL: Duration = Duration::from_secs(3_600);
+pub(crate) const TTL: Duration = Duration::from_hours(1);
 
 /// Returns a prefix that the user `app` may use, and that no other test has.
 pub(crate) fn unique_prefix() -> String {

@@ -29,7 +29,7 @@ async fn leader(namespace: &Namespace, seconds: [f32; 3]) -> Process {
 }
 
 fn an_hour_ago() -> String {
-    humantime::format_rfc3339_micros(SystemTime::now() - Duration::from_secs(3_600)).to_string()
+    humantime::format_rfc3339_micros(SystemTime::now() - Duration::from_hours(1)).to_string()
 }
 
 async fn is_contended(locks: &LockClient) -> bool {

@@ -45,6 +45,7 @@ pub(crate) async fn patient(config: KubernetesConfig) -> LockClient {
     builder.request_timeout(PATIENCE / 4).build().unwrap()
 }
 
+#[allow(deprecated, reason = "rustls prefers aws-lc, but our `tls` feature uses ring")]
 fn client(kubeconfig: PathBuf) -> Client {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut config = Config::try_from(Kubeconfig::read_from(kubeconfig).unwrap()).unwrap();

@@ -22,7 +22,7 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 
 /// The simulated time at which a scenario starts, which is time zero for `promtool`.
-const START: Duration = Duration::from_secs(20_000 * 24 * 60 * 60);
+const START: Duration = Duration::from_hours(20_000 * 24);
 
 /// The replicas of a service, each with its own recorder.
 pub(crate) struct Service {
@@ -37,7 +37,7 @@ struct WithRecorder(MetricsObserver, PrometheusRecorder);
 
 impl Observer for WithRecorder {
     fn on_event(&self, event: &Event) {
-        metrics::with_local_recorder(&self.1, || self.0.on_event(event));
+        metrics025::with_local_recorder(&self.1, || self.0.on_event(event));
     }
 }
 

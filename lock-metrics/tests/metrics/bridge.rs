@@ -1,34 +1,35 @@
-//! A recorder for `metrics` 0.25 that forwards to a separate exporter for 0.24, so that the tests
+//! A recorder for `metrics` 0.24 that forwards to a separate exporter for 0.25, so that the tests
 //! can compare what the two versions receive.
 
 use std::sync::{Arc, OnceLock};
 
-use metrics::Recorder as _;
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
-use metrics025::{
+use metrics::{
     Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder,
     SharedString, Unit,
 };
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
+use metrics025::Recorder as _;
 
-/// Returns the page of the global recorder of 0.25, which the first call installs.
+/// Returns the page of the global recorder of 0.24, which the first call installs.
 pub(crate) fn recorder() -> &'static PrometheusHandle {
     static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
     RECORDER.get_or_init(|| {
         let exporter = PrometheusBuilder::new().build_recorder();
         let handle = exporter.handle();
-        metrics025::set_global_recorder(Bridge(exporter)).unwrap();
+        metrics::set_global_recorder(Bridge(exporter)).unwrap();
         handle
     })
 }
 
-/// Implements a trait of 0.25 for a type of 0.24.
+/// Implements a trait of 0.24 for a type of 0.25.
 struct Bridge<T>(T);
 
-const METADATA: metrics::Metadata<'static> = metrics::Metadata::new("", metrics::Level::INFO, None);
+const METADATA: metrics025::Metadata<'static> =
+    metrics025::Metadata::new("", metrics025::Level::INFO, None);
 
-fn old_key(key: &Key) -> metrics::Key {
+fn new_key(key: &Key) -> metrics025::Key {
     let labels = key.labels().map(|one| (one.key().to_owned(), one.value().to_owned()));
-    metrics::Key::from_parts(key.name().to_owned(), &labels.collect::<Vec<_>>())
+    metrics025::Key::from_parts(key.name().to_owned(), &labels.collect::<Vec<_>>())
 }
 
 impl Recorder for Bridge<PrometheusRecorder> {
@@ -45,19 +46,19 @@ impl Recorder for Bridge<PrometheusRecorder> {
     }
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::from_arc(Arc::new(Bridge(self.0.register_counter(&old_key(key), &METADATA))))
+        Counter::from_arc(Arc::new(Bridge(self.0.register_counter(&new_key(key), &METADATA))))
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::from_arc(Arc::new(Bridge(self.0.register_gauge(&old_key(key), &METADATA))))
+        Gauge::from_arc(Arc::new(Bridge(self.0.register_gauge(&new_key(key), &METADATA))))
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(Arc::new(Bridge(self.0.register_histogram(&old_key(key), &METADATA))))
+        Histogram::from_arc(Arc::new(Bridge(self.0.register_histogram(&new_key(key), &METADATA))))
     }
 }
 
-impl CounterFn for Bridge<metrics::Counter> {
+impl CounterFn for Bridge<metrics025::Counter> {
     fn increment(&self, value: u64) {
         self.0.increment(value);
     }
@@ -67,7 +68,7 @@ impl CounterFn for Bridge<metrics::Counter> {
     }
 }
 
-impl GaugeFn for Bridge<metrics::Gauge> {
+impl GaugeFn for Bridge<metrics025::Gauge> {
     fn increment(&self, value: f64) {
         self.0.increment(value);
     }
@@ -81,7 +82,7 @@ impl GaugeFn for Bridge<metrics::Gauge> {
     }
 }
 
-impl HistogramFn for Bridge<metrics::Histogram> {
+impl HistogramFn for Bridge<metrics025::Histogram> {
     fn record(&self, value: f64) {
         self.0.record(value);
     }

@@ -29,7 +29,7 @@ fn recorder() -> &'static PrometheusHandle {
 /// has the same total. Returns zero if there are none.
 fn sum(name: &str, labels: &[&str]) -> f64 {
     let total = sum_in(&recorder().render(), name, labels);
-    assert_eq!(sum_in(&bridge::recorder().render(), name, labels), total, "{name} in 0.25");
+    assert_eq!(sum_in(&bridge::recorder().render(), name, labels), total, "{name} in 0.24");
     total
 }
 
@@ -281,7 +281,7 @@ fn dashboard_alerts_and_manual_use_the_catalogue() {
 }
 
 #[tokio::test]
-async fn metrics_are_described_to_version_025() {
+async fn metrics_are_described_to_version_024() {
     let locks = observed("described");
     locks.lock("k").run(async |_| ()).await.unwrap();
     locks.flush().await;
@@ -296,9 +296,9 @@ async fn metrics_are_described_to_version_025() {
 fn a_default_observer_describes_its_metrics() {
     let local = PrometheusBuilder::new().build_recorder();
     let counter = CATALOGUE.iter().find(|metric| metric.kind == Kind::Counter).unwrap();
-    metrics::with_local_recorder(&local, || {
+    metrics025::with_local_recorder(&local, || {
         drop(MetricsObserver::default());
-        metrics::counter!(counter.name).increment(1);
+        metrics025::counter!(counter.name).increment(1);
     });
     let page = local.handle().render();
     assert!(page.contains(&format!("# HELP {} ", counter.name)), "{page}");

@@ -11,7 +11,7 @@ use super::*;
 use crate::config::MysqlConfig;
 use crate::provider::MysqlProvider;
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Stops when the test process exits.
 static SERVER: LazyLock<Server> = LazyLock::new(Server::start);

@@ -119,7 +119,11 @@ fn receive_cleartext_password(listener: &TcpListener, mut greeting: Vec<u8>) -> 
 
     let chain = vec![CertificateDer::from_pem_file(certificate("server.crt")).unwrap()];
     let key = PrivateKeyDer::from_pem_file(certificate("server.key")).unwrap();
-    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
+    #[allow(deprecated, reason = "rustls prefers aws-lc, but our `tls` feature uses ring")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config =
+        ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let config = config.unwrap().with_no_client_auth().with_single_cert(chain, key);
     let mut tls = StreamOwned::new(ServerConnection::new(Arc::new(config.unwrap())).unwrap(), tcp);
     read_packet(&mut tls);
     tls.write_all(&packet(3, &[b"\xfemysql_clear_password\0"])).unwrap();

@@ -258,7 +258,7 @@ fn missing_and_misplaced_credentials_are_explained() {
 #[test]
 fn a_short_lifecycle_rule_and_versioning_are_each_logged_once() {
     let place = Place::new(Service::S3);
-    let date = httpdate::fmt_http_date(SystemTime::now() + Duration::from_secs(3_600));
+    let date = httpdate::fmt_http_date(SystemTime::now() + Duration::from_hours(1));
     place.relay.script(move |request| {
         let response = Service::S3.forward(request).with("x-amz-version-id", "7");
         Some(response.with("x-amz-expiration", &format!("expiry-date=\"{date}\", rule-id=\"a\"")))

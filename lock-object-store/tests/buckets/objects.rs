@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::support::{self, MINIO, Place, SERVICES, Service, listed, problems, refusal};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 /// This is the stored format.
 #[tokio::test]

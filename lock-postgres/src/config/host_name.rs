@@ -15,8 +15,8 @@ const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 /// Returns whether a certificate in DER is for `host`, which is a name or an IP address.
 pub(super) fn is_for(certificate: &[u8], host: &str) -> bool {
     let Ok(certificate) = Certificate::from_der(certificate) else { return false };
-    let certificate = certificate.tbs_certificate;
-    let Ok(names) = certificate.get::<SubjectAltName>() else { return false };
+    let certificate = certificate.tbs_certificate();
+    let Ok(names) = certificate.get_extension::<SubjectAltName>() else { return false };
     let address = host.parse().ok().map(|address| match address {
         IpAddr::V4(address) => address.octets().to_vec(),
         IpAddr::V6(address) => address.octets().to_vec(),
@@ -34,8 +34,7 @@ pub(super) fn is_for(certificate: &[u8], host: &str) -> bool {
         }
     }
 
-    let mut attributes = certificate.subject.0.iter().flat_map(|part| part.0.iter());
-    let common = attributes.find(|attribute| attribute.oid == COMMON_NAME);
+    let common = certificate.subject().iter().find(|attribute| attribute.oid == COMMON_NAME);
     let common = common.and_then(|attribute| str::from_utf8(attribute.value.value()).ok());
     !has_alternative && common.is_some_and(|name| matches(name, host))
 }

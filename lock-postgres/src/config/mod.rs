@@ -40,7 +40,7 @@ use crate::schema::check_name;
 ///     .schema("locks")
 ///     .migrate(true)
 ///     .connections(20)
-///     .idle_ttl(Duration::from_secs(24 * 3600));
+///     .idle_ttl(Duration::from_hours(24));
 /// let provider = PostgresProvider::connect(config).await?;
 /// # Ok(())
 /// # }
@@ -105,7 +105,7 @@ impl PostgresConfig {
             source,
             schema: "locks".into(),
             migrate: false,
-            idle_ttl: Duration::from_secs(3600),
+            idle_ttl: Duration::from_hours(1),
             connections: 10,
             listen: None,
             tls: Tls::default(),

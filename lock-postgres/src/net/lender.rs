@@ -311,7 +311,7 @@ impl Lender {
             // While the pool may contain closed connections, each one is pinged before its use.
             let one_less = |suspects: usize| suspects.checked_sub(1);
             let is_suspect =
-                self.suspects.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok();
+                self.suspects.try_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok();
             if !is_suspect || lent.connection()?.ping().await {
                 return Ok(lent);
             }

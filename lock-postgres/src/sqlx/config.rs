@@ -46,7 +46,7 @@ pub struct SqlxConfig {
 impl SqlxConfig {
     /// Configures a provider that shares `pool` with the application.
     pub fn new(pool: PgPool) -> Self {
-        let idle_ttl = Duration::from_secs(3600);
+        let idle_ttl = Duration::from_hours(1);
         Self { pool, schema: "locks".into(), migrate: false, idle_ttl, listen: None }
     }
 

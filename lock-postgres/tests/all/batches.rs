@@ -20,7 +20,7 @@ async fn provider(config: Config) -> PostgresProvider {
 async fn batch_is_one_commit_that_survives_a_crash() {
     let mut server = Server::with(&["synchronous_commit=off", "wal_writer_delay=10s"]);
     let provider = provider(server.config()).await;
-    let day = Ttl::new(Duration::from_secs(86_400)).unwrap();
+    let day = Ttl::new(Duration::from_hours(24)).unwrap();
     let claims = full_batch(&provider).await;
     let claims: Vec<_> = claims.into_iter().map(|claim| claim.with_ttl(day)).collect();
     assert_eq!(confirmed(&provider, &claims).await, [true; MAX_BATCH]);

@@ -15,7 +15,7 @@ use crate::support::subject::elsewhere;
 use crate::support::{Admin as _, Database, connect, patient, soon, until};
 
 /// Longer than any test takes.
-const TTL: Duration = Duration::from_secs(3600);
+const TTL: Duration = Duration::from_hours(1);
 
 async fn provider(config: Config) -> PostgresProvider {
     PostgresProvider::connect(PostgresConfig::new(config).migrate(true)).await.unwrap()

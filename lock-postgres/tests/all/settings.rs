@@ -253,7 +253,7 @@ async fn listener_survives_idle_session_timeout() {
     let server = Server::with(&["fsync=off", "idle_session_timeout=2s"]);
     let locks = patient(PostgresConfig::new(server.config()).migrate(true)).await;
     // Nothing renews these locks, and their expiry is not under test.
-    let lock = || locks.lock("k").ttl(Duration::from_secs(3_600));
+    let lock = || locks.lock("k").ttl(Duration::from_hours(1));
     let guard = lock().acquire().await.unwrap();
     let waiter = tokio::spawn(lock().wait_forever().acquire());
     until(async || inspected(&locks, "k").await.waiting() == Some(1)).await;

@@ -12,13 +12,13 @@ use crate::markers::{Marker, as_marker, check_ttl, max_ttl};
 use crate::record::{RECORD_TTL, this_process, unix_millis};
 use crate::serve::{CatchUp, Policy};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 /// The default for `remember`, which covers a local day that daylight saving time has lengthened.
-const LONG_DAY: Duration = Duration::from_secs(26 * 60 * 60);
+const LONG_DAY: Duration = Duration::from_hours(26);
 
 /// The default for `remember` if an occurrence has a name, which may be that of a month.
-const LONG_MONTH: Duration = Duration::from_secs(32 * 24 * 60 * 60);
+const LONG_MONTH: Duration = Duration::from_hours(32 * 24);
 
 /// A builder for a [`Job`].
 ///
@@ -41,7 +41,7 @@ const LONG_MONTH: Duration = Duration::from_secs(32 * 24 * 60 * 60);
 /// use leasehold::memory::MemoryProvider;
 /// use leasehold::recipes::Job;
 ///
-/// const HOUR: Duration = Duration::from_secs(60 * 60);
+/// const HOUR: Duration = Duration::from_hours(1);
 ///
 /// let locks = LockClient::new(MemoryProvider::new());
 /// let weekly = Job::builder(&locks, "weekly")
@@ -334,7 +334,7 @@ impl JobBuilder {
         }
 
         let (min_backoff, max_backoff) =
-            backoff.unwrap_or((Duration::from_secs(10), Duration::from_secs(6 * 60)));
+            backoff.unwrap_or((Duration::from_secs(10), Duration::from_mins(6)));
         // The missing tenth allows for differences between the replicas' clocks.
         let usable = |time: Duration| time - time / 10;
         let window = usable(remember);

@@ -25,7 +25,7 @@ use super::{Once, OnceRequest, header, record};
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> leasehold::Result<()> {
 /// let locks = LockClient::new(MemoryProvider::new());
-/// let day = Duration::from_secs(24 * 60 * 60);
+/// let day = Duration::from_hours(24);
 /// let payments = Once::new(&locks, "payment", day)?.with_responses().await?; // at startup
 ///
 /// let pay = async |order: &str, receipt: u32| {

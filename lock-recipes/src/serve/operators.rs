@@ -15,7 +15,7 @@ use crate::record::{Entry, Millis, Record, Requested, unix_millis};
 pub(super) const LISTEN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often a replica looks for requests while the store denies it permission to read them.
-const DENIED_INTERVAL: Duration = Duration::from_secs(60 * 60);
+const DENIED_INTERVAL: Duration = Duration::from_hours(1);
 
 /// How many occurrences are searched for one with a name that is not a time.
 const MAX_SEARCH: usize = 10_000;

@@ -52,11 +52,11 @@ pub(crate) struct EnabledChecks {
 
 /// Default for how long a key's last fencing token outlives its lease. Tokens are server
 /// timestamps, so they keep increasing as long as the clock steps back by less than this.
-const FENCING_TTL: Duration = Duration::from_secs(60 * 60);
+const FENCING_TTL: Duration = Duration::from_hours(1);
 
 /// Default and minimum retention on quorum nodes, whose tokens are independent of any clock only
 /// while the nodes remember them.
-const QUORUM_FENCING_TTL: Duration = Duration::from_secs(24 * 60 * 60);
+const QUORUM_FENCING_TTL: Duration = Duration::from_hours(24);
 
 /// How many replicas must acknowledge a grant, and how quickly.
 #[derive(Clone, Copy, Debug)]

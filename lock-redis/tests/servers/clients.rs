@@ -110,7 +110,7 @@ async fn recipes_that_outlast_the_settle_time_are_rejected_up_front() {
     let servers = [(); 3].map(|()| Server::start());
     let url = redlock_url(servers.each_ref().map(|server| server.port));
     let locks = LockClient::new(connect(&url).await.unwrap());
-    let day = Duration::from_secs(24 * 60 * 60);
+    let day = Duration::from_hours(24);
     for error in [
         Job::builder(&locks, "nightly").build().unwrap_err(),
         Once::new(&locks, "payment", day).unwrap_err(),

@@ -319,7 +319,7 @@ async fn a_slow_connection_is_opened_under_steady_load() {
         let locks = locks.clone();
         let failures = Arc::clone(&failures);
         async move {
-            for n in 0.. {
+            for n in 0..u64::MAX {
                 let attempt = locks.lock(format!("load-{n}")).no_wait().acquire();
                 let failures = Arc::clone(&failures);
                 tokio::spawn(async move {

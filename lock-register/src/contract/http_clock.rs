@@ -14,7 +14,7 @@ const WARN_DISTANCE: Duration = Duration::from_secs(60);
 
 /// A larger distance is an error, because each lease would be extended by that much. It cannot be
 /// capped instead, since either clock may be the wrong one.
-const MAX_DISTANCE: Duration = Duration::from_secs(60 * 60);
+const MAX_DISTANCE: Duration = Duration::from_hours(1);
 
 /// Turns the `Date` header of an HTTP response into a [`Time`].
 ///

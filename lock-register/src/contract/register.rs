@@ -19,7 +19,7 @@ use crate::contract::watch::Watch;
 
 /// How long a record is kept after its last lease and tombstone expire. Until then it protects the
 /// last fencing token against a wall clock that is set back.
-pub(crate) const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const RETENTION: Duration = Duration::from_hours(24);
 
 /// A store of named records that supports compare-and-swap.
 ///

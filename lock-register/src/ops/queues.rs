@@ -145,7 +145,7 @@ impl KeyQueues {
     /// Returns whether a race was lost recently, and counts one write towards forgetting it.
     pub(crate) fn take_exclusive_write(&self) -> bool {
         let decrement = |left: usize| left.checked_sub(1);
-        self.exclusive_writes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok()
+        self.exclusive_writes.try_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok()
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct Attempting<'a>(&'a Traces);
 impl Traces {
     pub(crate) fn begin_attempt(&self) -> Attempting<'_> {
         let next = |now| Some(if matches!(now, UNUSED | ENDED) { ATTEMPTING } else { OVERLAPPED });
-        let _ = self.attempts.fetch_update(SeqCst, SeqCst, next);
+        let _ = self.attempts.try_update(SeqCst, SeqCst, next);
         Attempting(self)
     }
 

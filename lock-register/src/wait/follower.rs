@@ -142,7 +142,7 @@ impl<R: Register> Follower<R> {
     async fn keep_watching(&self, changes: Changes<R::Version>) -> Infallible {
         let lock = &self.lock;
         let following = &self.lock.shared.following;
-        let Some(store) = lock.register.as_watch() else { return std::future::pending().await };
+        let Some(store) = lock.register.as_watch() else { std::future::pending().await };
         loop {
             let denied_until = *following.watch_denied_until();
             if let Some(until) = denied_until.filter(|until| Instant::now() < *until) {

@@ -12,7 +12,7 @@ use lock_core::{ErrorKind, LockClient, LockGuard};
 use lock_sqlite::SqliteProvider;
 use rusqlite::Connection;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The ID of the user `nobody` and of its group.
 const NOBODY: u32 = 65534;

@@ -67,7 +67,7 @@ const BACKGROUND_WAIT: Duration = Duration::from_secs(1);
 /// store.expect_lock().return_once(|_| Arc::new(lock));
 ///
 /// let result = with_mock(store, async |store| {
-///     let an_hour = Duration::from_secs(3600);
+///     let an_hour = Duration::from_hours(1);
 ///     LockClient::new(store).lock("export").run(|_| tokio::time::sleep(an_hour)).await
 /// })
 /// .await;

@@ -10,7 +10,7 @@ use super::requests::{create_to_keep, read, record_name, write, write_to_keep};
 use super::runner::send;
 use crate::base::failure::Cause;
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 /// The shortest `keep` that the provider uses, ones just beyond common limits (32 bits of
 /// milliseconds with and without a sign, and memcached's 30 days), and that of the longest TTL.

@@ -163,7 +163,7 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
             client: identity,
             period: Duration::from_secs(20),
             longest_delay: LockClient::DEFAULT_TTL.saturating_mul(2),
-            limit: Duration::from_secs(3_600),
+            limit: Duration::from_hours(1),
             history: History::default,
         }
     }

@@ -48,7 +48,7 @@ impl Timeline {
     /// Adds an incident that takes effect now.
     pub(super) fn incident(&self, replica: usize, lasts: Duration, what: Arguments<'_>) {
         // A pasted incident may last for longer than an `Instant` can express.
-        const YEAR: Duration = Duration::from_secs(365 * 86_400);
+        const YEAR: Duration = Duration::from_hours(365 * 24);
         let mut calm_from = locked(&self.calm_from);
         *calm_from = (*calm_from).max(Instant::now() + lasts.min(YEAR));
         self.line('!', replica, what);

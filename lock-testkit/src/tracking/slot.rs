@@ -20,7 +20,7 @@ pub(crate) struct Slot {
 
 impl Slot {
     /// The default TTL, which outlasts any case.
-    const TTL: Duration = Duration::from_secs(6 * 60 * 60);
+    const TTL: Duration = Duration::from_hours(6);
 
     pub(crate) fn new(
         providers: [&Arc<dyn LockProvider>; 2],

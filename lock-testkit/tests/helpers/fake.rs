@@ -8,7 +8,7 @@ use leasehold::memory::{Fault, Faults, MemoryProvider, Verb};
 use leasehold::recipes::{Election, Job, Schedule};
 use leasehold::{Lock, LockClient, LockProvider, Result, forward};
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The memory store, with the only optional trait that it lacks.
 #[derive(Debug)]

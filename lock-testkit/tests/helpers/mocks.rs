@@ -9,7 +9,7 @@ use leasehold::testkit::{MockLock, MockLockProvider, with_mock};
 use leasehold::{Capability, LockClient};
 use tokio::time::sleep;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Returns a store that grants one lock, on which `expect` sets further expectations.
 fn granting(expect: impl FnOnce(&mut MockLock)) -> MockLockProvider {

@@ -22,7 +22,7 @@ const PAGES: &str = "i2_a_listing_of_many_pages_is_complete";
 const LEASES: &str = "t1_a_long_lease_lasts_for_all_of_its_ttl";
 const WAITS: &str = "m3_waiters_keep_their_places_during_a_long_wait";
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Quirk {

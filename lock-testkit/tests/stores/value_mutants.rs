@@ -40,7 +40,7 @@ const NAMES: &str = "k1_i2_similar_keys_are_never_confused";
 const TIME: &str = "v3_a_read_reports_the_wall_clock_time_or_none";
 const PRIVATE: &str = "v3_contents_are_never_shown";
 
-const HOUR: Duration = Duration::from_secs(60 * 60);
+const HOUR: Duration = Duration::from_hours(1);
 
 macro_rules! bugs {
     ($($bug:ident => $case:expr,)*) => {

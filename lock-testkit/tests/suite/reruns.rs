@@ -107,7 +107,7 @@ impl Lock for Glitchy {
                 self.inner().try_acquire().await
             }
             Attempt::Held(_) if self.glitches(Glitch::WrongRemainingTime) => {
-                Ok(Attempt::held(Some(Duration::from_secs(86_400))))
+                Ok(Attempt::held(Some(Duration::from_hours(24))))
             }
             Attempt::Granted(_) if self.once(&self.script.stalled) => {
                 freeze(self.script.stall).await;

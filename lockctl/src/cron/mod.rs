@@ -25,13 +25,13 @@ use crate::store::Store;
 use crate::supervisor::{LIBRARY_GRACE, Supervisor};
 use crate::{drain, say, signals, status};
 
-const DEFAULT_MAX_BACKOFF: Duration = Duration::from_secs(6 * 60);
+const DEFAULT_MAX_BACKOFF: Duration = Duration::from_mins(6);
 
 /// The longest delay. A marker must outlast it, and lasts a year at most.
 const MAX_DELAY: Duration = Duration::from_secs(300 * DAY.as_secs());
 
 /// The library's default for how long markers last. Attempts start within nine tenths of that.
-const REMEMBER: Duration = Duration::from_secs(26 * 60 * 60);
+const REMEMBER: Duration = Duration::from_hours(26);
 
 #[derive(Args, Debug)]
 pub(crate) struct CronArgs {

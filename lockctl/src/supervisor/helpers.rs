@@ -16,7 +16,7 @@ use crate::{say, signals};
 const NOTICE_AFTER: Duration = Duration::from_secs(3);
 
 /// The longest wait. A process that was merely forgotten would otherwise keep the lock for ever.
-const MAX_WAIT: Duration = Duration::from_secs(10 * 60);
+const MAX_WAIT: Duration = Duration::from_mins(10);
 
 const ADVICE: &str = "have the command stop them, pass `--kill-leftovers` to end them, or pass \
     `--close` to leave them running";

@@ -27,7 +27,7 @@ use crate::{drain, progress, say, terminal};
 
 /// The grace period to give to the library. The supervisor enforces `--grace` itself, so the
 /// library should drop the work only when the lease runs out.
-pub(crate) const LIBRARY_GRACE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+pub(crate) const LIBRARY_GRACE: Duration = Duration::from_hours(365 * 24);
 
 /// How long the store has to record a finished command and release its lock during a shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -15,7 +15,7 @@ fn set_value(site: &Site, text: &str) {
         let locks = leasehold::connect(&site.url).await.unwrap();
         let write = locks.lock("k").run(async |lease| {
             let seen = lease.value().await.unwrap();
-            lease.set_value(&seen, text.as_bytes(), Duration::from_secs(3600)).await.unwrap();
+            lease.set_value(&seen, text.as_bytes(), Duration::from_hours(1)).await.unwrap();
         });
         write.await.unwrap();
     });

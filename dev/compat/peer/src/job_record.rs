@@ -13,7 +13,7 @@ use lock_recipes::{Job, JobBuilder, JobStatus, Schedule};
 
 use crate::Result;
 
-const HOUR: Duration = Duration::from_secs(60 * 60);
+const HOUR: Duration = Duration::from_hours(1);
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// Serves the job until its work fails, and returns the status after that.

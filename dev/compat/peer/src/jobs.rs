@@ -13,7 +13,7 @@ const PERIOD: Duration = Duration::from_millis(100);
 /// Tries `count` occurrences from `start` on, and prints a line for each run that it wins.
 pub(crate) async fn run(client: &LockClient, room: &Room, start: SystemTime, count: u32) -> Result {
     let job = Job::builder(client, "rolling/job").build()?;
-    let once = Once::new(client, "rolling/once", Duration::from_secs(60 * 60))?;
+    let once = Once::new(client, "rolling/once", Duration::from_hours(1))?;
     for number in 0..count {
         // All processes wake at the same instant, as replicas on one schedule do.
         let due = start + PERIOD * number;

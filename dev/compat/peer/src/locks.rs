@@ -12,7 +12,7 @@ use lock_core::{
 
 use crate::Result;
 
-const TTL: Duration = Duration::from_secs(60 * 60);
+const TTL: Duration = Duration::from_hours(1);
 
 /// A fencing token in the year 2255. Stores never issue a token below their clock, so only a
 /// counter that is ahead of the clock can show whether it was read.

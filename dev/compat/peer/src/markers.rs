@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::Result;
 
-const HOUR: Duration = Duration::from_secs(60 * 60);
+const HOUR: Duration = Duration::from_hours(1);
 
 struct Recipes {
     client: LockClient,

@@ -9,7 +9,7 @@ use lock_core::{LockClient, LockProvider, Ticket};
 
 use crate::Result;
 
-const TTL: Duration = Duration::from_secs(60 * 60);
+const TTL: Duration = Duration::from_hours(1);
 
 /// The key that is passed on, and the one whose fenced value stands in for a message queue.
 fn keys(prefix: &str) -> [String; 2] {

@@ -10,7 +10,7 @@ use lock_core::{FencedValue, FencingToken, LockKey, LockProvider, ValueVersion};
 
 use crate::Result;
 
-const TTL: Duration = Duration::from_secs(60 * 60);
+const TTL: Duration = Duration::from_hours(1);
 
 fn sample(prefix: &str) -> Result<Vec<(LockKey, FencedValue)>> {
     // As in the lock sample, this key is too long for a register's record name.

@@ -143,7 +143,7 @@ impl Generator {
         let nodes = self.setup.nodes();
         let rng = &mut self.rng;
         let at = rng.u64(..self.span);
-        let node = Some(rng.usize(..nodes)).filter(|_| nodes > 1);
+        let node = (nodes > 1).then_some(rng.usize(..nodes));
         let lasts = pick(rng, [any_scale(&mut rng.clone(), 40_000), self.span / 4, self.span]);
         let mut fault = Fault { at, lasts, kind, process: None, node: None, aim: None };
         match kind {

@@ -130,7 +130,7 @@ impl App {
         let seen = lease.value().await?;
         let number = seen.bytes().map_or(0, |bytes| u64::from_be_bytes(bytes.try_into().unwrap()));
         let number = number + 1;
-        lease.set_value(&seen, number.to_be_bytes(), Duration::from_secs(24 * 60 * 60)).await?;
+        lease.set_value(&seen, number.to_be_bytes(), Duration::from_hours(24)).await?;
         let key = lease.key().to_string();
         let token = lease.fencing_token().unwrap();
         self.log(format_args!("has set {key} to {number}"));

@@ -16,7 +16,7 @@ use crate::network::Injected;
 use crate::scenario::{Attention, JobSetup, Millis, Mode, Shutdown, Work, ms};
 
 /// How long a success is remembered. No run lasts this long.
-const REMEMBER: Duration = Duration::from_secs(26 * 60 * 60);
+const REMEMBER: Duration = Duration::from_hours(26);
 
 /// The default grace period of an election.
 const LEADER_GRACE: Millis = 5_000;

@@ -172,7 +172,7 @@ async fn wrong_password_is_denied_after_the_grace_period_until_corrected() {
     let began = Instant::now();
     assert!(locks.lock("k").wait_forever().acquire().await.unwrap_err().is_denied());
     assert!(began.elapsed().abs_diff(Login::GRACE_PERIOD) < Duration::from_secs(2));
-    sleep(Duration::from_secs(3600)).await;
+    sleep(Duration::from_hours(1)).await;
     assert!(locks.lock("k").acquire().await.unwrap_err().is_denied());
     std::fs::write(&file, "store://u:new@h").unwrap();
     locks.lock("k").acquire().await.unwrap().release().await.unwrap();
@@ -184,7 +184,7 @@ async fn rotation_after_an_idle_period_gets_a_new_grace_period() {
     server.set_password("second");
     assert!(locks.lock("k").try_acquire().await.unwrap_err().is_login_pending());
     std::fs::write(&file, "store://u:second@h").unwrap();
-    sleep(Duration::from_secs(3600)).await;
+    sleep(Duration::from_hours(1)).await;
     server.set_password("third");
     assert!(locks.lock("k").try_acquire().await.unwrap_err().is_login_pending());
 }

@@ -58,7 +58,7 @@ async fn waiting_replicas_run_the_job_in_sequence() {
 #[tokio::test(start_paused = true)]
 async fn lock_left_to_expire_runs_the_job_once_per_period() {
     let once = count_runs(|locks, job| async move {
-        let day = Duration::from_secs(24 * 60 * 60);
+        let day = Duration::from_hours(24);
         match locks.lock("job/2026-12-01").ttl(day).try_acquire().await {
             Ok(guard) => guard.forget(),
             Err(error) if error.is_held_by_another() => return Ok(()),

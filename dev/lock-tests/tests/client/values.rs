@@ -14,7 +14,7 @@ use lock_core::{
 };
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 
-const HOUR: Duration = Duration::from_secs(60 * 60);
+const HOUR: Duration = Duration::from_hours(1);
 const ABSENT: &ValueSnapshot = &ValueSnapshot::new(None, None);
 
 fn client() -> (LockClient, Faults) {

@@ -144,7 +144,7 @@ fn contents_of_a_value_are_never_logged() {
     let log = Log::default();
     log.capture(Level::TRACE, true, async {
         let faults = Faults::new();
-        let ttl = Duration::from_secs(3600);
+        let ttl = Duration::from_hours(1);
         let client = LockClient::new(faults.around(MemoryProvider::new()));
         let guard = client.lock("k").acquire().await.unwrap();
         for fault in [Fault::unavailable(), Fault::LoseAnswer] {

@@ -30,7 +30,7 @@ fn warnings_after_work_leaves_a_task(time: Duration, work: Work) -> Vec<String> 
         });
         let limit = Duration::from_secs(if is_interrupted { 60 } else { 3600 });
         assert_eq!(tokio::time::timeout(limit, run).await.is_err(), is_interrupted);
-        tokio::time::sleep(Duration::from_secs(3600)).await;
+        tokio::time::sleep(Duration::from_hours(1)).await;
     });
     log.text().lines().map(str::to_owned).collect()
 }
@@ -83,7 +83,7 @@ fn warns_once_if_work_that_has_returned_waits_for_a_task_for_a_ttl() {
             let task = tokio::time::sleep(Duration::from_secs(task));
             let run = client.lock("nightly").run(async |lease| drop(lease.spawn(task)));
             let _ = tokio::time::timeout(Duration::from_secs(100), run).await;
-            tokio::time::sleep(Duration::from_secs(3600)).await;
+            tokio::time::sleep(Duration::from_hours(1)).await;
         });
         assert_eq!(log.text().matches("`Lease::spawn`").count(), warnings, "{}", log.text());
     }

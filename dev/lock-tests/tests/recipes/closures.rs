@@ -9,7 +9,7 @@ use lock_recipes::{Election, Job, Schedule};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::timeout;
 
-const HOUR: Duration = Duration::from_secs(60 * 60);
+const HOUR: Duration = Duration::from_hours(1);
 
 #[tokio::test(start_paused = true)]
 async fn spawned_job_keeps_its_state_after_a_panic_and_a_timeout() {

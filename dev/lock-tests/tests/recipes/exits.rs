@@ -8,7 +8,7 @@ use lock_recipes::{Job, LockSet, Occurrence, Run, Schedule, Skipped};
 use tokio::time::{Instant, sleep};
 
 const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Two replicas of a job. The requests of the first can be disturbed, and it can be shut down.
 struct Replicas {

@@ -10,8 +10,8 @@ use lock_memory::MemoryProvider;
 use lock_recipes::{Job, Occurrence, Run, Skipped};
 use tokio::time::{Instant, sleep};
 
-const HOUR: Duration = Duration::from_secs(60 * 60);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
 
 /// A store that keeps no lease for longer than a limit.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TASK: Duration = Duration::from_secs(100);
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Starts a task that needs the lock to the end, and fails.
 async fn fail_early(lease: Lease) -> Result<()> {

@@ -9,7 +9,7 @@ use lock_recipes::{Job, Occurrence, Once, Run, Schedule, Skipped};
 use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// What the work does before it returns `Ok`.
 #[derive(Clone, Copy, Debug)]

@@ -18,7 +18,7 @@ use tokio::sync::MutexGuard as RowLock;
 use tokio::time::{Instant, sleep};
 
 pub(crate) const TTL: Duration = Duration::from_secs(30);
-pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const DAY: Duration = Duration::from_hours(24);
 
 #[derive(Debug)]
 pub(crate) struct Row {

@@ -9,8 +9,10 @@ use crate::run::{Result, cargo, output};
 
 /// The features that the dependencies of `lockctl` have only in a workspace build, and that it
 /// works without. Many come with the cloud stores. Nothing that concerns TLS may be added.
-const ONLY_IN_THE_WORKSPACE: [(&str, &str); 29] = [
-    ("der", "pem zeroize"),
+const ONLY_IN_THE_WORKSPACE: [(&str, &str); 33] = [
+    ("crypto-common", "getrandom rand_core"),
+    ("ctutils", "subtle"),
+    ("der", "pem std zeroize"),
     ("digest", "const-oid oid"),
     ("either", "use_std"),
     ("event-listener", "default"),
@@ -19,6 +21,7 @@ const ONLY_IN_THE_WORKSPACE: [(&str, &str); 29] = [
     ("getrandom", "std"),
     ("hashbrown", "allocator-api2 default equivalent inline-more raw-entry"),
     ("hmac", "reset"),
+    ("hybrid-array", "alloc subtle zeroize"),
     ("hyper", "server"),
     ("hyper-util", "server service"),
     // The facade's `tls-no-provider` only forwards what its `tls` enables as well.
@@ -29,14 +32,15 @@ const ONLY_IN_THE_WORKSPACE: [(&str, &str); 29] = [
     ("lock-testkit", "internals mocks processes proptest"),
     ("lockctl", "azure dynamodb gcs s3"),
     ("nix", "fs term"),
+    ("once_cell", "default"),
     ("rand_core", "alloc getrandom std"),
     ("serde", "rc"),
     ("serde_core", "default rc"),
     ("serde_json", "raw_value"),
     ("signature", "digest rand_core"),
     ("smallvec", "serde"),
-    ("spki", "pem"),
-    ("subtle", "i128"),
+    ("spki", "pem std"),
+    ("subtle", "const-generics i128"),
     ("tokio", "process"),
     ("tower", "make"),
     ("uuid", "rng v4"),

@@ -20,7 +20,7 @@ pub(super) const DYNALITE: Download =
     Download { variable: "LOCK_TEST_DYNALITE", install: || tools::from_npm("dynalite", "4.0.0") };
 
 pub(super) const AZURITE: Download =
-    Download { variable: "LOCK_TEST_AZURITE", install: || tools::from_npm("azurite", "3.35.0") };
+    Download { variable: "LOCK_TEST_AZURITE", install: || tools::from_npm("azurite", "3.38.0") };
 
 pub(super) const MINIO: Download = Download {
     variable: "LOCK_TEST_MINIO",

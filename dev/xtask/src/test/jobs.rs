@@ -12,7 +12,7 @@ use super::binaries::Binary;
 use crate::run::{Result, stream};
 
 /// How long a job may take. The suites have their own, much shorter timeouts.
-const TIMEOUT: Duration = Duration::from_secs(60 * 60);
+const TIMEOUT: Duration = Duration::from_hours(1);
 
 /// A command whose output is shown only once it has ended.
 pub(super) struct Job {

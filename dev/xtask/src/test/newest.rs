@@ -1,7 +1,7 @@
 //! Runs each store with the newest version of its driver that the manifests admit.
 //!
-//! Those are the versions that a new program gets. The other tests use the lock file, which our
-//! minimum Rust version holds back, and a driver can change its behaviour and still compile.
+//! Those are the versions that a new program gets. The other tests use the lock file, which
+//! falls behind, and a driver can change its behaviour and still compile.
 
 use std::{
     fs, io,
@@ -33,14 +33,6 @@ const DRIVERS: [&str; 10] = [
 /// The drivers with a range of incompatible versions, each after the crate that uses it.
 const WIDE_RANGES: [(&str, &str); 2] = [("lock-kubernetes", "kube"), ("lock-sqlite", "rusqlite")];
 
-/// What would hold a driver back: a manifest, some text in it, and the replacement.
-const EDITS: [(&str, &str, &str); 2] = [
-    // This example has its own version of `rusqlite`, and only one can be linked.
-    ("Cargo.toml", " \"examples/service\",", ""),
-    // Only the measurements use this, and it needs `kube` 4.
-    ("lock-kubernetes/Cargo.toml", "kube-lease-manager", "# kube-lease-manager"),
-];
-
 /// `lockctl` on every store, and the tests of the two crates that assume most about their drivers.
 const TESTS: &str = "test --profile dev -p lockctl -p lock-kubernetes -p lock-object-store \
                      --all-features --no-fail-fast --lib --test stores --test cluster \
@@ -65,10 +57,6 @@ fn copy_without_lock_file() -> Result<PathBuf> {
         let copy = root.join(file);
         fs::create_dir_all(copy.parent().unwrap_or(&root)).map_err(failed)?;
         fs::copy(file, copy).map_err(failed)?;
-    }
-
-    for (file, old, new) in EDITS {
-        fs::write(root.join(file), sources::read(file)?.replace(old, new)).map_err(failed)?;
     }
     Ok(root)
 }

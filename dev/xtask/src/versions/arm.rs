@@ -28,7 +28,7 @@ pub(crate) fn arm(redis: Command) -> Result<String> {
     program.write("src/bin/quickstart.rs", &read("examples/quickstart.rs")?)?;
 
     let toolchain = Toolchain::cross()?;
-    let mut build = toolchain.cargo(&format!("build --target {ARM}"))?;
+    let mut build = toolchain.cargo(&format!("build --ignore-rust-version --target {ARM}"))?;
     build.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
     build.current_dir(program.directory());
     run(build)?;

@@ -17,7 +17,7 @@ use axum::routing::post;
 use leasehold::Capability;
 use leasehold::recipes::{Once, Responses};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {

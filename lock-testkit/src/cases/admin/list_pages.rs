@@ -36,7 +36,7 @@ pub(crate) async fn i2_a_listing_of_many_pages_is_complete(subject: &Subject) {
     }
 
     // These surround the prefix, and no page may stray into them.
-    let ttl = Duration::from_secs(60 * 60).min(subject.ttls()[1]);
+    let ttl = Duration::from_hours(1).min(subject.ttls()[1]);
     let outside = ["a", "p", "p :;%é", "p :;%é0", "z"];
     let outside = outside.map(|name| subject.lock(&subject.key(name), ttl));
     each(outside.clone(), |lock| async move { grant(&lock).await }).await;

@@ -11,7 +11,7 @@ use crate::cases::support::{
 };
 use crate::subject::Subject;
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 /// A value survives the release, undo, expiry and revocation of its lock.
 pub(crate) async fn v3_a_value_outlives_its_lock(subject: &Subject) {
@@ -173,7 +173,7 @@ pub(crate) async fn v3_each_write_sets_the_ttl(subject: &Subject) {
 /// value.
 pub(crate) async fn v3_a_read_reports_the_wall_clock_time_or_none(subject: &Subject) {
     // Far more than a synchronized clock is off, and less than any time zone.
-    const TOLERANCE: Duration = Duration::from_secs(10 * 60);
+    const TOLERANCE: Duration = Duration::from_mins(10);
 
     if subject.lacks(Capability::Values) {
         return;

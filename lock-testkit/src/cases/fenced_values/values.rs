@@ -195,7 +195,7 @@ async fn race(
 
 /// A holder that has lost its lease can still write until a later holder does, and never after.
 pub(crate) async fn v2_a_later_holders_write_shuts_out_earlier_leases(subject: &Subject) {
-    const TTL: Duration = Duration::from_secs(6 * 60 * 60);
+    const TTL: Duration = Duration::from_hours(6);
     if subject.lacks(Capability::Values) || subject.lacks(Capability::Fencing) {
         return;
     }

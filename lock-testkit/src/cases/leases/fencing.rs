@@ -74,7 +74,7 @@ pub(crate) async fn f1_bf3_tokens_grow_over_idle_months(subject: &Subject) {
             "guarantee F1: {lock} should have a greater token than {last:?}, but got {token:?}"
         );
         last = token;
-        subject.pass(Duration::from_secs(30 * 24 * 60 * 60)).await;
+        subject.pass(Duration::from_hours(30 * 24)).await;
     }
 }
 

@@ -36,7 +36,7 @@ fn on_keys(subject: &Subject, count: usize) -> Vec<Handle> {
 /// releases it.
 pub(crate) async fn e1_2000_leases_at_once_are_all_kept(subject: &Subject) {
     let count = many(subject, 2_000);
-    let hour = Duration::from_secs(60 * 60).min(subject.ttls()[1]);
+    let hour = Duration::from_hours(1).min(subject.ttls()[1]);
     let key = |number| subject.key(&format!("k{number}"));
     let locks: Vec<_> = (0..count).map(|number| subject.lock(&key(number), hour)).collect();
     let tokens = each(locks.clone(), |lock| async move { grant(&lock).await }).await;

@@ -21,7 +21,7 @@ pub(in crate::client) fn h1_one_of_many_processes_redeems_a_ticket(store: &Store
     let mut group = Group::new(store, &[]).map_err(optional)?;
     let runtime = local_runtime();
     let locks = runtime.block_on(store.client(&[]))?;
-    let lock = locks.lock("k").ttl(ttl(&locks, Duration::from_secs(10 * 60)));
+    let lock = locks.lock("k").ttl(ttl(&locks, Duration::from_mins(10)));
     let ticket = runtime.block_on(async { pass_on(lock.try_acquire().await.unwrap()).await })?;
     let role = format!("worker {}", ticket.expose());
     let mut workers: Vec<_> = (0..32).map(|_| group.spawn(&role)).collect();

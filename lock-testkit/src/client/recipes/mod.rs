@@ -19,7 +19,7 @@ const UNIT: Duration = ms(200);
 
 /// Returns for how long jobs remember an occurrence: an hour, or as long as the store can.
 pub(super) fn remember(locks: &LockClient) -> Duration {
-    ttl(locks, Duration::from_secs(3_600))
+    ttl(locks, Duration::from_hours(1))
 }
 
 /// Connects a client whose requests can be made to fail.

@@ -143,7 +143,7 @@ pub(super) async fn cancellations_on_a_slow_link_cost_no_lock(store: &Store) -> 
     let holder = Holder::new(store, BEYOND_THE_TIMEOUT, &["one"]).await?;
     holder.relay.shape(late_responses(ms(1_500)));
     let cancel = async {
-        for number in 0.. {
+        for number in 0..u64::MAX {
             let _ =
                 timeout(ms(1_100), holder.locks.lock(format!("job/{number}")).try_acquire()).await;
             sleep(ms(2_000)).await;
@@ -164,7 +164,7 @@ pub(super) async fn other_attempts_on_a_slow_link_cost_no_lock(store: &Store) ->
     holder.relay.shape(late_responses(ms(1_500)));
     let attempt = async {
         let mut attempts = JoinSet::new();
-        for number in 0.. {
+        for number in 0..u64::MAX {
             let lock = holder.locks.lock(format!("job/{number}"));
             attempts.spawn(async { drop(lock.try_acquire().await) });
             sleep(ms(250)).await;

@@ -16,7 +16,7 @@ use super::vacancy::Vacancy;
 use crate::base::failure::Cause;
 
 /// Only the cases for extreme TTLs use leases that are longer than this.
-const LONG_TTL: Duration = Duration::from_secs(2 * 60 * 60);
+const LONG_TTL: Duration = Duration::from_hours(2);
 
 /// What a request asks for.
 #[derive(Clone, Copy, PartialEq)]

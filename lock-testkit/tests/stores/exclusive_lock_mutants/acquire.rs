@@ -144,7 +144,7 @@ impl BuggyLock {
         }
         let idle = expired_at.map_or(Duration::ZERO, |since| self.now().since(since));
         if self.has(Bug::CounterResetOnExpiry) && expired_at.is_some()
-            || self.has(Bug::CounterForgottenWhenIdle) && idle > Duration::from_secs(3600)
+            || self.has(Bug::CounterForgottenWhenIdle) && idle > Duration::from_hours(1)
         {
             tables.counters.remove(&self.counter());
         }

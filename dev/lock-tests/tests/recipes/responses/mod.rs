@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Collects the name and outcome of each `OnceRun` event.
 #[derive(Debug, Default)]

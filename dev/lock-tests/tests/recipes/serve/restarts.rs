@@ -14,7 +14,7 @@ use super::world::{HOUR, MINUTE, Replica, SECOND, World, crash, succeed_after};
 fn restart_forever(world: &World, attempts: u32, crashes: bool) {
     let world = world.clone();
     tokio::spawn(async move {
-        for life in 0.. {
+        for life in 0..u64::MAX {
             let attempted = Arc::new(Notify::new());
             let signal = Arc::clone(&attempted);
             let work = move |run: JobRun, replica: Replica| {

@@ -20,8 +20,8 @@ use tokio::time::sleep;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const MINUTE: Duration = Duration::from_secs(60);
-pub(crate) const HOUR: Duration = Duration::from_secs(60 * 60);
-pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const HOUR: Duration = Duration::from_hours(1);
+pub(crate) const DAY: Duration = Duration::from_hours(24);
 pub(crate) const GRACE: Duration = Duration::from_secs(20);
 
 type Work = Box<dyn FnMut(JobRun) -> BoxFuture<'static, Result<(), &'static str>> + Send>;

@@ -125,7 +125,7 @@ async fn play(subject: &Subject, group: &Group, listings: Listings) -> Result<()
     let keys = group.keys(&salt).into_iter().filter(|key| key.len() <= max_len);
     let keys: Vec<_> = keys.map(|key| LockKey::new(key).unwrap()).collect();
 
-    let ttl = Duration::from_secs(10 * 60).max(subject.long()).min(subject.ttls()[1]);
+    let ttl = Duration::from_mins(10).max(subject.long()).min(subject.ttls()[1]);
     let locks = keys.iter().map(|key| subject.lock(key, ttl));
     let attempts = each(locks, acquire).await;
     let locks: Vec<_> = attempts.iter().flatten().flatten().cloned().collect();
