@@ -127,14 +127,14 @@ impl History {
         self.suspects.iter().any(|(suspect, _)| *suspect == id).then_some(DELAY)
     }
 
-    /// Describes the run's first deadlock, if it had one.
-    pub(super) fn deadlock(&self) -> Option<String> {
+    /// Describes the run's first deadlock, if it had one, and returns when a wait in it failed.
+    pub(super) fn deadlock(&self) -> Option<(String, Instant)> {
         self.suspects.iter().find_map(|&(failed, at)| {
             let cycle = self.cycle(at, STUCK_FOR, |(holder, waiter)| {
                 let is_nested = waiter.id != failed && waiter.within.contains(&holder.id);
                 is_nested || may_depend((holder, waiter)) && has_followed((holder, waiter))
             });
-            cycle.iter().any(|(_, waiter)| waiter.id == failed).then(|| describe(&cycle))
+            cycle.iter().any(|(_, waiter)| waiter.id == failed).then(|| (describe(&cycle), at))
         })
     }
 

@@ -332,7 +332,9 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
 
             let history = locked(&cluster.world.history);
             match history.deadlock() {
-                Some(cycle) => Err(deadlock_message(&cycle)),
+                Some((cycle, end)) => {
+                    Err(deadlock_message(&cycle, cluster.world.timeline.seconds_at(end)))
+                }
                 None => finished.map_err(|_| limit_message(self.limit, history.current_cycle())),
             }
         });
@@ -349,10 +351,11 @@ impl<const REPLICAS: usize> Default for Search<REPLICAS> {
     }
 }
 
-fn deadlock_message(cycle: &str) -> String {
+fn deadlock_message(cycle: &str, end: f64) -> String {
     format!(
-        "the service had a deadlock until a wait failed: {cycle}; lock the keys in the same order \
-         everywhere or with a `LockSet`, or use `Search::allow_deadlocks` if this is intended"
+        "the service had a deadlock until a wait failed at {end:.3} s: {cycle}; lock the keys in \
+         the same order everywhere or with a `LockSet`, or use `Search::allow_deadlocks` if this \
+         is intended"
     )
 }
 

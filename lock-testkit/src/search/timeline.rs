@@ -40,6 +40,11 @@ impl Timeline {
         Self { is_printed: true, ..Self::silent() }
     }
 
+    /// Returns a moment as the timeline shows it.
+    pub(super) fn seconds_at(&self, moment: Instant) -> f64 {
+        (moment - self.start).as_secs_f64()
+    }
+
     /// Returns for how long no incident has been in effect.
     pub(super) fn calm_for(&self) -> Duration {
         locked(&self.calm_from).elapsed()
@@ -131,7 +136,7 @@ impl Timeline {
 
     fn line(&self, mark: char, replica: usize, what: Arguments<'_>) {
         if self.is_printed {
-            let seconds = self.start.elapsed().as_secs_f64();
+            let seconds = self.seconds_at(Instant::now());
             print(format_args!("{seconds:9.3} {mark} replica {replica} {what}"));
         }
     }

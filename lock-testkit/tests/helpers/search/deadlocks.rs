@@ -75,6 +75,12 @@ async fn nested_runs(locks: LockClient, order: Order) -> Result<()> {
     locks.lock(order.first).run(work).await?
 }
 
+#[test]
+fn alarm_says_where_to_look_in_the_timeline() {
+    let alarm = alarm(SEARCH, &[], 5 * SECOND, nested_runs).unwrap();
+    assert!(alarm.contains("a wait failed at 61.000 s"), "{alarm}");
+}
+
 async fn two_guards(locks: LockClient, order: Order) -> Result<()> {
     let _first = locks.lock(order.first).acquire().await?;
     sleep(order.gap).await;
