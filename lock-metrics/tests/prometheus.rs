@@ -102,7 +102,7 @@ fn work() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(run_recipes(steady)).unwrap();
     });
-    for round in 0.. {
+    for round in 0..=u64::MAX {
         let runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = { runtime }.enable_all().start_paused(true).build().unwrap();
         runtime.block_on(async {
@@ -160,7 +160,7 @@ async fn run_recipes(locks: LockClient) -> Result<()> {
     let candidate = Election::new(&locks, "outbox").candidate("first")?;
     let lead = candidate.run(async |_| {
         tokio::spawn(locks.lock("outbox").standby().wait_forever().acquire());
-        for key in 0_u32.. {
+        for key in 0..=u32::MAX {
             let _ = job.run_now(work).await.unwrap();
             let _ = once.run((key / 3).to_string(), work).await.unwrap();
         }

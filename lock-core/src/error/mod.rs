@@ -399,7 +399,7 @@ impl StdError for Error {
 }
 
 /// Lets `?` and the recipes work in functions that return [`std::io::Result`]. The original error
-/// is available through [`std::io::Error::downcast`].
+/// is available through `std::io::Error::downcast`.
 impl From<Error> for std::io::Error {
     fn from(error: Error) -> Self {
         Self::other(error)
