@@ -2,15 +2,7 @@
 
 use std::fmt::Write as _;
 
-/// Returns whether a character is invisible, or could move the cursor or reorder other text.
-fn is_unprintable(c: char) -> bool {
-    if c.is_ascii() {
-        return c.is_ascii_control();
-    }
-    // The standard library has the table. It also escapes a combining mark at the start of a
-    // string, hence the letter in front.
-    String::from_iter(['a', c]).escape_debug().count() > 2
-}
+use lock_core::__private::is_unprintable;
 
 /// Replaces unprintable characters with escapes such as `\n` and `\u{202e}`.
 pub(crate) fn escape(text: &str) -> String {

@@ -16,5 +16,5 @@ pub use background::{background, is_in_background, spawn_may_block};
 pub(crate) use deadline::within;
 pub use deadline::{batch_time_left, has_time_for};
 pub use percent_encoding::percent_decode_str;
-pub use reports::{unless_unreadable, warn, without_settings};
+pub use reports::{is_unprintable, unless_unreadable, warn, without_settings};
 pub use task::{spawn, spawn_on};

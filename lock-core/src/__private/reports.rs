@@ -1,6 +1,17 @@
-//! Helpers for the messages and warnings of stores.
+//! Helpers for the messages and warnings of stores and `lockctl`.
+
+use icu_properties::CodePointMapData;
+use icu_properties::props::{GeneralCategory, GeneralCategoryGroup};
 
 use crate::error::{Error, ErrorKind, Result};
+
+/// Returns whether a character is invisible, or could move the cursor or reorder other text.
+///
+/// `escape_debug` cannot decide this, because it also escapes the combining marks of ordinary words.
+pub fn is_unprintable(c: char) -> bool {
+    let unprintable = GeneralCategoryGroup::Other.union(GeneralCategoryGroup::Separator);
+    c != ' ' && unprintable.contains(CodePointMapData::<GeneralCategory>::new().get(c))
+}
 
 /// Returns a value from a URL for use in a message, without any settings that follow it by mistake.
 /// One of those could be a password.

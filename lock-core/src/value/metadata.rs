@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::__private::is_unprintable;
 use crate::error::{Error, ErrorKind, Result};
 
 /// Arbitrary bytes that an owner stores with its lock, typically to say who holds it, such as
@@ -80,7 +81,13 @@ impl fmt::Display for Metadata {
     /// Formats the metadata with unprintable characters escaped.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for chunk in self.as_bytes().utf8_chunks() {
-            write!(f, "{}", chunk.valid().escape_debug())?;
+            for c in chunk.valid().chars() {
+                match c {
+                    _ if c.is_ascii() => write!(f, "{}", c.escape_debug())?,
+                    _ if is_unprintable(c) => write!(f, "{}", c.escape_unicode())?,
+                    _ => write!(f, "{c}")?,
+                }
+            }
             write!(f, "{}", chunk.invalid().escape_ascii())?;
         }
         Ok(())
@@ -134,5 +141,11 @@ mod tests {
         let bytes = Metadata::from_stored(b"a\x1b[31m\n\xff");
         assert_eq!(bytes.to_string(), r"a\u{1b}[31m\n\xff");
         assert_eq!(Metadata::from_stored(&[b'x'; 9000]).as_bytes().len(), Metadata::MAX_LEN);
+    }
+
+    #[test]
+    fn words_with_combining_marks_stay_readable() {
+        let metadata = Metadata::from_stored("नमस्ते e\u{301}\u{a0}\u{202e}".as_bytes());
+        assert_eq!(metadata.to_string(), "नमस्ते e\u{301}\\u{a0}\\u{202e}");
     }
 }
