@@ -6,15 +6,18 @@ use crate::{
     manifest,
     run::{Result, cargo, run, show, stream, try_all},
     sources,
-    toolchain::{CROSS_COMPILER, MACOS, Toolchain, WINDOWS},
+    toolchain::{MACOS, Toolchain, WINDOWS},
 };
+
+/// A version for which the standard libraries of both systems are available.
+const CROSS_COMPILER: &str = "1.96.0";
 
 /// How long a build may take to find out that it needs Unix.
 const TIMEOUT: Duration = Duration::from_mins(30);
 
 /// Checks the libraries for both systems and `lockctl` for macOS, and names what it leaves out.
 pub(crate) fn cross_check() -> Result<String> {
-    let toolchain = Toolchain::cross()?;
+    let toolchain = Toolchain::cross(CROSS_COMPILER, &[MACOS, WINDOWS])?;
     let check = |target, selection: &str| {
         let words = format!(
             "check --locked --ignore-rust-version --all-features --target {target} {selection}"

@@ -11,10 +11,6 @@ use crate::{
     tools,
 };
 
-/// The newest version for which conda-forge has the standard library of each of the following
-/// targets. It is older than our minimum, so its commands need `--ignore-rust-version`.
-pub(crate) const CROSS_COMPILER: &str = "1.96.0";
-
 pub(crate) const ARM: &str = "aarch64-unknown-linux-gnu";
 pub(crate) const MACOS: &str = "aarch64-apple-darwin";
 pub(crate) const WINDOWS: &str = "x86_64-pc-windows-msvc";
@@ -42,11 +38,11 @@ impl Toolchain {
         Ok(Self { programs, version: version.to_owned() })
     }
 
-    /// Installs the [`CROSS_COMPILER`], with the standard libraries of the other platforms.
-    pub(crate) fn cross() -> Result<Self> {
-        let version = CROSS_COMPILER;
+    /// Installs conda-forge's compiler, with the standard libraries of these targets. If it is older
+    /// than our minimum, its commands need `--ignore-rust-version`.
+    pub(crate) fn cross(version: &str, targets: &[&str]) -> Result<Self> {
         let mut packages = format!("rust={version}");
-        for target in [ARM, MACOS, WINDOWS] {
+        for target in targets {
             packages += &format!(" rust-std-{target}={version}");
         }
         let prefix = tools::from_conda_forge(&format!("rust-{version}-targets"), &packages)?;

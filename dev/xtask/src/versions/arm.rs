@@ -13,6 +13,9 @@ use crate::{
     toolchain::{ARM, Toolchain},
 };
 
+/// A version for which the standard library for Arm is available.
+const CROSS_COMPILER: &str = "1.94.0";
+
 /// How many processes run the quickstart at once, and how often each of them takes the lock.
 const PROCESSES: usize = 3;
 const GRANTS_PER_PROCESS: usize = 6;
@@ -27,9 +30,11 @@ pub(crate) fn arm(redis: Command) -> Result<String> {
     program.write("src/main.rs", &manual::readme_program(&read("README.md")?)?)?;
     program.write("src/bin/quickstart.rs", &read("examples/quickstart.rs")?)?;
 
-    let toolchain = Toolchain::cross()?;
+    let toolchain = Toolchain::cross(CROSS_COMPILER, &[ARM])?;
     let mut build = toolchain.cargo(&format!("build --ignore-rust-version --target {ARM}"))?;
     build.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
+    // `try_update` was not yet stable in that version.
+    build.env("RUSTC_BOOTSTRAP", "1").env("RUSTFLAGS", "-Zcrate-attr=feature(atomic_try_update)");
     build.current_dir(program.directory());
     run(build)?;
 
