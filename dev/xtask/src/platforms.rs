@@ -1,12 +1,12 @@
 //! Compiles the crates for Windows and macOS, either from Linux or on those systems.
 
-use std::{process::Command, time::Duration};
+use std::{fs, process::Command, time::Duration};
 
 use crate::{
     manifest,
     run::{Result, cargo, run, show, stream, try_all},
-    sources,
     toolchain::{MACOS, Toolchain, WINDOWS},
+    tools,
 };
 
 /// A version for which the standard libraries of both systems are available.
@@ -37,7 +37,7 @@ pub(crate) fn cross_check() -> Result<String> {
         |outcome| outcome,
     )?;
     Ok(format!(
-        "{WINDOWS} and {MACOS} with Rust {CROSS_COMPILER}; left out: the C code of ring and SQLite"
+        "{WINDOWS} and {MACOS} with Rust {CROSS_COMPILER}; left out: the dependencies' C code"
     ))
 }
 
@@ -51,17 +51,16 @@ pub(crate) fn portable() -> Result<String> {
     Ok(format!("{} crates", crates.len()))
 }
 
-/// Keeps build scripts from compiling C code, for which there is no compiler. `cargo check` links
-/// nothing, so it does not miss the libraries.
+/// Replaces the C compiler, which is missing for this target, with one that does nothing. `cargo
+/// check` links nothing, so it does not miss the libraries.
 fn without_c_code(mut check: Command, target: &str) -> Result<Command> {
-    // Cargo skips a build script if its configuration describes the native library instead.
-    let lock_file = sources::read("Cargo.lock")?;
-    let version = lock_file.split_once("name = \"ring\"\nversion = \"");
-    let version = version.and_then(|(_, rest)| rest.split('"').next());
-    let version = version.ok_or("Cargo.lock has no ring")?.replace('.', "_");
-    check.args(["--config", &format!("target.{target}.ring_core_{version}_.rustc-link-lib=[]")]);
+    // Build scripts copy a library for Windows, so its file must exist.
+    const ARCHIVER: &str = r#"for file; do case $file in *.a) touch "${file#-out:}"; esac; done"#;
 
-    check.env("LIBSQLITE3_SYS_USE_PKG_CONFIG", "1").env("SQLITE3_LIB_DIR", ".");
+    let archiver = tools::directory("empty-archiver.sh")?;
+    fs::write(&archiver, ARCHIVER).map_err(|error| format!("{}: {error}", archiver.display()))?;
+    check.env(format!("CC_{target}"), "true");
+    check.env(format!("AR_{target}"), format!("sh {}", archiver.display()));
     Ok(check)
 }
 
