@@ -51,8 +51,8 @@ pub(crate) fn portable() -> Result<String> {
     Ok(format!("{} crates", crates.len()))
 }
 
-/// Replaces the C compiler, which is missing for this target, with one that does nothing. `cargo
-/// check` links nothing, so it does not miss the libraries.
+/// Gives build scripts a C compiler that does nothing, since there is none for this target.
+/// `cargo check` does not link, so it does not need the libraries.
 fn without_c_code(mut check: Command, target: &str) -> Result<Command> {
     // Build scripts copy a library for Windows, so its file must exist.
     const ARCHIVER: &str = r#"for file; do case $file in *.a) touch "${file#-out:}"; esac; done"#;

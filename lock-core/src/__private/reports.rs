@@ -7,7 +7,7 @@ use crate::error::{Error, ErrorKind, Result};
 
 /// Returns whether a character is invisible, or could move the cursor or reorder other text.
 ///
-/// `escape_debug` cannot decide this, because it also escapes the combining marks of ordinary words.
+/// Unlike `escape_debug`, this treats combining marks as printable, since many words need them.
 pub fn is_unprintable(c: char) -> bool {
     let unprintable = GeneralCategoryGroup::Other.union(GeneralCategoryGroup::Separator);
     c != ' ' && unprintable.contains(CodePointMapData::<GeneralCategory>::new().get(c))

@@ -33,7 +33,7 @@ pub(crate) fn arm(redis: Command) -> Result<String> {
     let toolchain = Toolchain::cross(CROSS_COMPILER, &[ARM])?;
     let mut build = toolchain.cargo(&format!("build --ignore-rust-version --target {ARM}"))?;
     build.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
-    // `try_update` was not yet stable in that version.
+    // `try_update` is unstable in that version.
     build.env("RUSTC_BOOTSTRAP", "1").env("RUSTFLAGS", "-Zcrate-attr=feature(atomic_try_update)");
     build.current_dir(program.directory());
     run(build)?;
