@@ -167,8 +167,12 @@ impl<R: Register> RegisterLock<R> {
         error.is_contended() && self.register.limits().has_cheap_requests()
     }
 
-    /// Backs off from a locked record. That is no lost race, because there may be no rival.
+    /// Backs off from a locked record.
     async fn back_off(&self, race: &mut Race, took: Duration) {
+        if race.priority == Priority::Acquire && race.is_refused_by_rival() {
+            self.queues.races_lost.fetch_add(1, Ordering::Relaxed);
+        }
+
         let fastest_read = Duration::from_micros(self.shared.fastest_read.load(Ordering::Relaxed));
         match race.back_off(&self.queues.refusals, took, fastest_read) {
             Backoff::Pause(pause) => sleep(pause).await,

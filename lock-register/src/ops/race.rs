@@ -211,6 +211,12 @@ impl Race {
         (losses > 0 || !limits.has_record_locks()).then(|| self.priority.backoff(losses, took))
     }
 
+    /// Returns whether a refusal counts as a lost race. Unless the key has just been granted, the
+    /// record may be blocked instead, which is an outage.
+    pub(crate) fn is_refused_by_rival(&self) -> bool {
+        self.last_grant < BLOCKED_AFTER
+    }
+
     /// Records that the record was locked, and decides when to try again.
     pub(crate) fn back_off(
         &mut self,

@@ -104,6 +104,45 @@ async fn blocked_record_is_reported_as_an_outage() {
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
 }
 
+/// Covers W3.
+#[tokio::test(start_paused = true)]
+async fn short_wait_for_a_blocked_record_is_reported_as_an_outage() {
+    let server = Server::cheap();
+    let reader = || server.queueing_client(2).lock("k").shared();
+    let _first = reader().no_renewal().acquire().await.unwrap();
+    let _operator = server.lock_rows().await;
+    sleep(secs(1)).await;
+
+    let error = reader().wait_at_most(ms(100)).acquire().await.unwrap_err();
+    assert!(error.is_unavailable(), "{error:#}");
+}
+
+/// They never find the key held, and many of their deadlines pass during a backoff.
+///
+/// Covers W3.
+#[tokio::test(start_paused = true)]
+async fn impatient_readers_time_out_on_a_record_that_their_rivals_keep_locked() {
+    fastrand::seed(1);
+    let server = Server::cheap();
+    let mut readers = JoinSet::new();
+    for _ in 0..100 {
+        let reader = server.queueing_client(4).lock("k").shared().wait_at_most(ms(100));
+        readers.spawn(async move {
+            let mut errors = Vec::new();
+            for _ in 0..8 {
+                errors.extend(reader.clone().run(async |_| sleep(ms(5)).await).await.err());
+            }
+            errors
+        });
+    }
+
+    let errors: Vec<_> = readers.join_all().await.into_iter().flatten().collect();
+    assert!(!errors.is_empty());
+    for error in errors {
+        assert!(error.is_timed_out(), "{error:#}");
+    }
+}
+
 /// These holders always wait in the server, as all clients of version 0.2 do.
 ///
 /// Covers M3.
