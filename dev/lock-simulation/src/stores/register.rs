@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::resume_unwind;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -145,6 +146,39 @@ fn record_conflict(link: &Link, name: &str, kind: &'static str) {
     world.history().conflicts.push((link.process.id, Keys::of(name), world.now()));
 }
 
+/// Locks a record with one request, and changes it with another.
+async fn transact(link: Arc<Link>, name: String, change: Change<u64>) -> Result<bool> {
+    let owned = name.clone();
+    let may_wait = change.may_wait();
+    let mut is_locked = false;
+    // A second copy of the request must not be refused because of its own transaction's lock.
+    let begin = move |link: &Link| {
+        if !is_locked && !is_refused(link, &owned, may_wait) {
+            let mut locks = link.node().register().locked_until.lock().unwrap();
+            locks.insert(owned.clone(), Instant::now() + LONGEST_TRANSACTION);
+            is_locked = true;
+        }
+        is_locked
+    };
+    if !link.call(Keys::of(&name), || format!("begin on {name}"), begin).await? {
+        link.call(Keys::of(&name), || format!("roll back {name}"), |_| Quiet(())).await?;
+        return Ok(false);
+    }
+
+    let owned = name.clone();
+    let mut change = Some(change);
+    let apply = move |link: &Link| {
+        let server = link.node().register();
+        server.locked_until.lock().unwrap().remove(&owned);
+        if let (version, Some(new)) = change.take()?.apply(at_once(server.read(&owned))) {
+            let Write { record, nonce, .. } = new.as_write();
+            return Some(server.write(&owned, version, record, nonce));
+        }
+        None
+    };
+    link.call(Keys::of(&name), || format!("update {name}"), apply).await.map(|_| true)
+}
+
 #[derive(Debug)]
 pub(super) struct Remote {
     link: Arc<Link>,
@@ -191,33 +225,9 @@ impl Register for Remote {
             return self.update(name, change).await;
         }
 
-        let owned = name.to_owned();
-        let may_wait = change.may_wait();
-        let begin = move |link: &Link| {
-            let is_locked = !is_refused(link, &owned, may_wait);
-            if is_locked {
-                let mut locks = link.node().register().locked_until.lock().unwrap();
-                locks.insert(owned.clone(), Instant::now() + LONGEST_TRANSACTION);
-            }
-            is_locked
-        };
-        if !self.link.call(Keys::of(name), || format!("begin on {name}"), begin).await? {
-            self.link.call(Keys::of(name), || format!("roll back {name}"), |_| Quiet(())).await?;
-            return Ok(false);
-        }
-
-        let owned = name.to_owned();
-        let mut change = Some(change);
-        let apply = move |link: &Link| {
-            let server = link.node().register();
-            server.locked_until.lock().unwrap().remove(&owned);
-            if let (version, Some(new)) = change.take()?.apply(at_once(server.read(&owned))) {
-                let Write { record, nonce, .. } = new.as_write();
-                return Some(server.write(&owned, version, record, nonce));
-            }
-            None
-        };
-        self.link.call(Keys::of(name), || format!("update {name}"), apply).await.map(|_| true)
+        // The MySQL store finishes a transaction even if its caller is cancelled.
+        let transaction = transact(Arc::clone(&self.link), name.to_owned(), change);
+        tokio::spawn(transaction).await.unwrap_or_else(|error| resume_unwind(error.into_panic()))
     }
 
     /// Stores with a watch stand for those that choose their own versions.
