@@ -127,7 +127,9 @@ async fn renew_together(holds: Vec<Arc<Hold>>) {
     batch::renew(&holds, follow_up).await;
 
     if let Some(probe) = probe
-        && Box::pin(renew_alone(probe)).await
+        && Box::pin(renew_alone(Arc::clone(&probe))).await
+        // The batch's late response ends the probe too, while the others may still count as failing.
+        && !probe.state().renewal().is_retry_needless(began)
     {
         for hold in failed {
             if let Some(cold) = &mut hold.state().cold {
