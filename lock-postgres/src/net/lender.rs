@@ -59,6 +59,8 @@ pub(crate) struct Purpose<'a> {
     pub(crate) key: Option<&'a str>,
     /// Whether a held lock depends on the request, which entitles it to the reserve.
     pub(crate) is_for_holder: bool,
+    /// Whether the request renews a lock, which lets it overtake others that wait for a connection.
+    pub(crate) renews: bool,
     /// Whether the request may release a lock. If that is written to a closed connection, its
     /// repeat cannot report a loss (guarantee G4).
     pub(crate) releases: bool,
@@ -90,8 +92,13 @@ struct Reserve {
     /// Has a further reference for each connection that has finished opening.
     open: Arc<()>,
     idle: Mutex<Vec<Checkout>>,
-    /// The requests that would take a returned connection, even a pooled one.
-    waiters: Mutex<VecDeque<oneshot::Sender<Checkout>>>,
+    /// The requests that would take a returned connection, even a pooled one. Renewals come first.
+    waiters: Mutex<VecDeque<Waiter>>,
+}
+
+struct Waiter {
+    sender: oneshot::Sender<Checkout>,
+    renews: bool,
 }
 
 impl Reserve {
@@ -181,7 +188,7 @@ impl Lender {
         tokio::select! {
             biased;
             pooled = open_patiently(pooled, || self.has_open()) => pooled,
-            returned = self.next_returned() => Ok(Lent::new(self, returned, purpose)),
+            returned = self.next_returned(purpose) => Ok(Lent::new(self, returned, purpose)),
             idle = self.next_idle(purpose, needs_idle) => Ok(idle),
             reserve = self.bypass_pool(purpose, is_exhausted) => Ok(Lent::new(self, reserve?, purpose)),
         }
@@ -199,7 +206,7 @@ impl Lender {
         };
         tokio::select! {
             biased;
-            returned = self.next_returned() => Ok(Lent::new(self, returned, purpose)),
+            returned = self.next_returned(purpose) => Ok(Lent::new(self, returned, purpose)),
             opened = open_patiently(opened, has_others) => opened,
         }
     }
@@ -340,12 +347,13 @@ impl Lender {
 
     /// Waits for another request to return its connection, which may be sooner than a new one
     /// opens.
-    async fn next_returned(&self) -> Checkout {
+    async fn next_returned(&self, Purpose { renews, .. }: Purpose<'_>) -> Checkout {
         let (sender, returned) = oneshot::channel();
         {
             let mut waiters = locked(&self.reserves.current().waiters);
-            waiters.retain(|waiter| !waiter.is_closed());
-            waiters.push_back(sender);
+            waiters.retain(|waiter| !waiter.sender.is_closed());
+            let place = waiters.partition_point(|ahead| ahead.renews || !renews);
+            waiters.insert(place, Waiter { sender, renews });
         }
         let mut returned = Returned { receiver: returned, lender: self };
         if let Some(reserve) = self.take_reserve() {
@@ -362,7 +370,7 @@ impl Lender {
         let waiters = &self.reserves.current().waiters;
         loop {
             let Some(waiter) = locked(waiters).pop_front() else { return Some(checkout) };
-            checkout = waiter.send(checkout).err()?;
+            checkout = waiter.sender.send(checkout).err()?;
         }
     }
 

@@ -120,7 +120,8 @@ impl Store {
         // A lock must not be lost or stay held because the application is using the whole pool. The
         // holder may even be what would free the pool.
         let releases = is_for_holder && matches!(function, "release" | "hand_over" | "apply_batch");
-        let purpose = Purpose { key, is_for_holder, releases, is_blocked: false };
+        let renews = matches!(function, "renew" | "renew_batch" | "renew_unblocked");
+        let purpose = Purpose { key, is_for_holder, renews, releases, is_blocked: false };
 
         let mut is_retry = false;
         loop {
