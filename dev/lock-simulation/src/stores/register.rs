@@ -12,8 +12,8 @@ use lock_register::{
     Batches, Change, Changes, Coalesce, Found, HttpClock, Limits, NewRecord, Register,
     RegisterProvider, Replacement, Time, Watch, Write,
 };
-use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep};
 
 use super::{Quiet, at_once};
 use crate::keys::Keys;
@@ -225,9 +225,21 @@ impl Register for Remote {
             return self.update(name, change).await;
         }
 
-        // The MySQL store finishes a transaction even if its caller is cancelled.
+        // As in the MySQL store, a transaction goes on for a while if its caller is cancelled.
         let transaction = transact(Arc::clone(&self.link), name.to_owned(), change);
-        tokio::spawn(transaction).await.unwrap_or_else(|error| resume_unwind(error.into_panic()))
+        let (_caller, cancelled) = oneshot::channel::<()>();
+        let abandoned = async {
+            let _ = cancelled.await;
+            sleep(LONGEST_TRANSACTION).await;
+        };
+        let task = tokio::spawn(async {
+            tokio::select! {
+                biased;
+                outcome = transaction => outcome,
+                () = abandoned => Ok(false),
+            }
+        });
+        task.await.unwrap_or_else(|error| resume_unwind(error.into_panic()))
     }
 
     /// Stores with a watch stand for those that choose their own versions.
