@@ -37,8 +37,8 @@ const LAST_PART: u32 = 8;
 /// The longest time that a renewal is awaited, counted from when it was sent.
 const LONG_WAIT: Duration = Duration::from_secs(60);
 
-/// How long a renewal is awaited if its lock has another lingering one, or if slots are scarce.
-/// This is the slowest response that guarantee G6 covers.
+/// The longest time that a renewal is awaited if its lock has another lingering one, or if slots
+/// are scarce. This is the slowest response that guarantee G6 covers.
 const SHORT_WAIT: Duration = Duration::from_secs(5);
 
 type BoxedRequest<T> = Pin<Box<dyn Future<Output = Result<T>> + Send>>;
@@ -141,8 +141,14 @@ struct Lingering {
 impl Lingering {
     fn new(hold: &Arc<Hold>, sent: Moment, has_room: bool) -> Self {
         let mut state = hold.state();
+        let ttl = state.validity.span(hold.bound.engine.margins).as_duration();
         let renewal = state.renewal_mut();
-        let patience = if has_room && renewal.lingering == 0 { LONG_WAIT } else { SHORT_WAIT };
+        let patience = match renewal.lingering {
+            // Other locks need the slot, and G6 covers only a third of the TTL.
+            _ if !has_room => SHORT_WAIT.min(ttl * 3 / 8),
+            0 => LONG_WAIT,
+            _ => SHORT_WAIT,
+        };
         renewal.lingering += 1;
         Self { hold: Arc::clone(hold), sent, patience }
     }
