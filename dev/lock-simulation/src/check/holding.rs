@@ -312,7 +312,9 @@ fn is_overloaded(facts: &Facts<'_>, process: usize, renewal: Duration, period: &
         1 + u32::from(is_shared && matches!(facts.setup.store, Store::Register(_)))
     };
     let usage = |hold| (renewal * turns(hold)).div_duration_f64(interval(hold));
-    let demand: f64 = holds.clone().map(usage).sum();
+    let members = members_of_incomplete_sets(facts, process, period);
+    let members = members.into_iter().map(|ttl| renewal.div_duration_f64(ttl / 3));
+    let demand: f64 = holds.clone().map(usage).chain(members).sum();
     let has_batches = match &facts.setup.store {
         Store::Memory(features) => features.renew_batch,
         Store::Quorum { batches, .. } => *batches,
@@ -321,6 +323,22 @@ fn is_overloaded(facts: &Facts<'_>, process: usize, renewal: Duration, period: &
     // Jitter keeps locks from sharing all of their requests.
     let per_request = if has_batches { 2.0 } else { 1.0 };
     demand / per_request > f64::from(u32::try_from(slots.min(32)).unwrap()) / 2.0
+}
+
+/// Returns the TTLs of the locks that a process renewed in a period, but that no caller received.
+fn members_of_incomplete_sets(facts: &Facts<'_>, process: usize, period: &Period) -> Vec<Duration> {
+    let renewals = facts.history.requests.values().flatten().filter(|one| {
+        one.process == process && one.verb == Verb::Renew && meet(&one.period(), period)
+    });
+    let mut owners: Vec<_> = facts.history.holds.iter().map(|hold| Some(hold.owner)).collect();
+    let mut ttls = Vec::new();
+    for renewal in renewals {
+        if !owners.contains(&renewal.owner) {
+            owners.push(renewal.owner);
+            ttls.push(renewal.ttl);
+        }
+    }
+    ttls
 }
 
 /// Whether a majority of a quorum's nodes met no fault during a lease's last two TTLs, and had the
