@@ -117,8 +117,10 @@ impl<E: Clone> Campaign<E> {
 
         let against = count(|vote| matches!(vote, Vote::Against(_) | Vote::Undone));
         let in_favour = count(|vote| matches!(vote, Vote::For(_)));
+        let has_held =
+            |peer: &Peer<E>| matches!(peer.vote, Vote::For(_)) && !peer.has_doubtful_grant;
         if self.operation == Operation::Release
-            && in_favour > 0
+            && self.peers.iter().any(has_held)
             && against <= minority
             && in_favour + against >= self.majority()
         {

@@ -109,7 +109,8 @@ impl<E: Clone> Campaign<E> {
         self.operation = operation;
         self.outcome = None;
         self.reported = false;
-        if operation == Operation::Release {
+        let ends_hold = operation == Operation::Release && self.holds;
+        if ends_hold {
             self.holds = false;
         }
 
@@ -130,6 +131,8 @@ impl<E: Clone> Campaign<E> {
             peer.vote = Vote::Failed(None);
             peer.is_late = false;
             peer.is_blocked = false;
+            peer.has_doubtful_grant =
+                ends_hold && peer.may_hold() && !peer.granted && peer.token.is_none();
             peer.resends = 0;
             peer.rolled_back &= matches!(operation, Operation::Acquire { .. });
 
@@ -342,6 +345,11 @@ impl<E: Clone> Campaign<E> {
     /// Whether a claim that neither holds nor has released the key may have a grant on some node.
     pub(crate) fn may_have_stray_grants(&self) -> bool {
         self.operation != Operation::Release && !self.holds && self.may_hold()
+    }
+
+    /// Whether a majority has granted or renewed the key, and the claim has not let go of it.
+    pub(crate) fn holds(&self) -> bool {
+        self.holds
     }
 
     /// Whether any node may hold the key for this claim.

@@ -41,6 +41,9 @@ pub(super) struct Peer<E> {
     pub(super) rolled_back: bool,
     /// Whether a tombstone has stopped the current attempt of an owner that can be replaced.
     pub(super) is_blocked: bool,
+    /// Whether a holder's release races with the node's only grant. That may be a repair that
+    /// arrives after the lock was lost, so freeing it does not show that the lock was still held.
+    pub(super) has_doubtful_grant: bool,
     /// How often the current attempt has been resent to this node.
     pub(super) resends: u8,
 }
@@ -114,6 +117,7 @@ impl<E> Peer<E> {
             freed_by: 0,
             rolled_back: false,
             is_blocked: false,
+            has_doubtful_grant: false,
             resends: 0,
         }
     }

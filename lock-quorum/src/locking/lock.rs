@@ -213,7 +213,8 @@ impl Lock for QuorumLock {
         // that TTL instead of waiting for the silent nodes again.
         let serial = self.serial.try_lock().ok();
         let is_beside = serial.is_none()
-            || has_partial_success(&self.coordinator.campaign().take_errors_if_dropped());
+            || has_partial_success(&self.coordinator.campaign().take_errors_if_dropped())
+            || renewal::can_only_be_partial(&self.coordinator, ttl);
         if is_beside && let Some(result) = Box::pin(renewal::beside(&self.coordinator, ttl)).await {
             return result;
         }

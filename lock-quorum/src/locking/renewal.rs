@@ -36,6 +36,14 @@ impl Members {
     }
 }
 
+/// Returns whether no majority can vouch for a holder's TTL. The campaign's renewal would then
+/// fail, and the second round that follows could take too long on a slow link (guarantee G6).
+pub(crate) fn can_only_be_partial(coordinator: &Coordinator, ttl: Ttl) -> bool {
+    let Coordinator { members, claim, .. } = coordinator;
+    let doubtful = members.strays.count_doubtful_nodes(claim, ttl, members.clock.now());
+    2 * doubtful >= members.nodes.len() && coordinator.campaign().holds()
+}
+
 /// Renews beside the campaign, which runs only one operation at a time. Like a batch, this can only
 /// confirm the grants that the campaign knows, and returns `None` in any other case.
 ///

@@ -3,7 +3,7 @@
 //! The client considers such a renewal complete. If it reaches the node after one with a longer
 //! TTL, it shortens the lease there, so that node cannot vouch for the longer TTL meanwhile.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use lock_core::__private::locked;
@@ -68,12 +68,17 @@ impl Strays {
             entries.retain(|_, entry| entry.may_land(now));
             *prune_at = entries.len() * 2;
         }
-        let shorter = entries.range(..(owner, ttl, 0)).rev().take_while(|(id, _)| id.0 == owner);
-        let strays =
-            shorter.filter(|(id, one)| id.2 == node && one.is_confirmed && one.may_land(now));
-        let vouches_for = strays.last().map_or(ttl, |(id, _)| id.1);
+        let strays = shorter(entries, owner, ttl, now).filter(|id| id.2 == node);
+        let vouches_for = strays.last().map_or(ttl, |id| id.1);
         entries.entry(id).or_default().in_flight += 1;
         Sent { strays: self.clone(), clock: Arc::clone(clock), id, vouches_for, has_ended: false }
+    }
+
+    /// Counts the nodes that cannot vouch for this TTL.
+    pub(crate) fn count_doubtful_nodes(&self, claim: &Claim, ttl: Ttl, now: Moment) -> usize {
+        let State { entries, .. } = &*self.state();
+        let nodes: BTreeSet<_> = shorter(entries, owner(claim), ttl, now).map(|id| id.2).collect();
+        nodes.len()
     }
 
     /// Records that the quorum reports a renewal as successful. The client itself allows for those
@@ -110,6 +115,17 @@ impl Drop for Sent {
             entries.remove(&self.id);
         }
     }
+}
+
+/// Iterates over an owner's strays with a shorter TTL, from the longest to the shortest.
+fn shorter(
+    entries: &BTreeMap<Id, Entry>,
+    owner: u64,
+    ttl: Ttl,
+    now: Moment,
+) -> impl Iterator<Item = &Id> {
+    let all = entries.range(..(owner, ttl, 0)).rev().take_while(move |(id, _)| id.0 == owner);
+    all.filter(move |(_, one)| one.is_confirmed && one.may_land(now)).map(|(id, _)| id)
 }
 
 fn owner(claim: &Claim) -> u64 {
