@@ -84,14 +84,17 @@ impl<E: Clone> Campaign<E> {
     ///
     /// Renewing never changes a token, so the agreed one remains valid even if some nodes have
     /// another. A token up to the agreed one always counts, because a renewal can overtake a raise.
-    /// Had a later owner held the key on that node, our token there would be larger.
+    /// Had a later owner held the key on that node, our token there would be larger. A token that
+    /// this campaign has asked the node to raise to counts too.
     pub(crate) fn token_kept_by(
         &self,
         renewals: impl Iterator<Item = (usize, Option<FencingToken>)>,
     ) -> Option<FencingToken> {
-        let known = renewals
-            .filter(|(node, _)| !self.is_barred(*node))
-            .filter(|(node, token)| *token <= self.fencing || *token == self.peers[*node].token);
+        let known = renewals.filter(|(node, token)| {
+            let peer = &self.peers[*node];
+            !peer.is_barred()
+                && (*token <= self.fencing.max(peer.raised_to) || *token == peer.token)
+        });
         self.fencing.filter(|_| known.count() >= self.majority())
     }
 

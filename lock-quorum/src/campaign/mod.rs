@@ -347,7 +347,7 @@ impl<E: Clone> Campaign<E> {
         self.operation != Operation::Release && !self.holds && self.may_hold()
     }
 
-    /// Whether a majority has granted or renewed the key, and the claim has not let go of it.
+    /// Whether a majority has granted or renewed the key, with no release or loss since.
     pub(crate) fn holds(&self) -> bool {
         self.holds
     }

@@ -27,6 +27,9 @@ pub(super) struct Peer<E> {
     pub(super) granted: bool,
     /// That grant's token. `None` while a request that may change it is in flight.
     pub(super) token: Option<FencingToken>,
+    /// The largest token that the node was asked to raise a grant to. That can happen at any time,
+    /// even after a later attempt has agreed on a smaller one.
+    pub(super) raised_to: Option<FencingToken>,
     /// Whether an acquisition was outstanding when the last request was sent. It could be processed
     /// after that request, so a rejection does not prove that the node holds nothing.
     overlaps: bool,
@@ -41,8 +44,8 @@ pub(super) struct Peer<E> {
     pub(super) rolled_back: bool,
     /// Whether a tombstone has stopped the current attempt of an owner that can be replaced.
     pub(super) is_blocked: bool,
-    /// Whether a holder's release races with the node's only grant. That may be a repair that
-    /// arrives after the lock was lost, so freeing it does not show that the lock was still held.
+    /// Whether the node's grant was still unconfirmed when the holder released. It may come from a
+    /// repair that arrived after the lock was lost, so freeing it proves nothing (guarantee G4).
     pub(super) has_doubtful_grant: bool,
     /// How often the current attempt has been resent to this node.
     pub(super) resends: u8,
@@ -112,6 +115,7 @@ impl<E> Peer<E> {
             releasing: None,
             granted: false,
             token: None,
+            raised_to: None,
             overlaps: false,
             extra_grants: 0,
             freed_by: 0,
@@ -137,8 +141,9 @@ impl<E> Peer<E> {
                 self.acquisitions.send();
                 self.token = None;
             }
-            Command::Raise(_) => {
+            Command::Raise(to) => {
                 self.overlaps = pending_acquisitions > 0;
+                self.raised_to = self.raised_to.max(Some(to));
                 self.token = None;
             }
             Command::Renew(_) => self.overlaps = pending_acquisitions > 0,
