@@ -236,7 +236,15 @@ impl Control {
 
     /// Whether the request with this id has been withdrawn, or replaced by a later one.
     pub(crate) fn has_dropped(&self, id: u64) -> bool {
-        self.withdrawn >= id || self.last_request_id() > id
+        self.has_withdrawn(id) || self.last_request_id() > id
+    }
+
+    pub(crate) fn has_withdrawn(&self, id: u64) -> bool {
+        self.withdrawn >= id
+    }
+
+    pub(crate) fn is_taken(&self, id: u64) -> bool {
+        self.taken == id
     }
 
     /// Marks a request as taken, and returns `false` if it is too late for that.
@@ -251,7 +259,7 @@ impl Control {
 
     /// Removes a request, and returns `false` if it is too late for that.
     pub(crate) fn withdraw(&mut self, id: u64) -> bool {
-        let is_open = self.taken != id && !self.has_dropped(id);
+        let is_open = !self.is_taken(id) && !self.has_dropped(id);
         if is_open {
             self.request = None;
             self.withdrawn = id;

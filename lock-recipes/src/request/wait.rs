@@ -72,9 +72,6 @@ impl JobRequest {
     /// it had already been withdrawn, and [`started`](Self::started) tells which. An attempt that
     /// has started cannot be stopped.
     ///
-    /// That needs replicas that may write the key `<name>/control`. One that may only read it can
-    /// still start a request that is withdrawn just as it takes it up.
-    ///
     /// # Errors
     ///
     /// Returns any error from the store. The request may then still be carried out.

@@ -220,6 +220,18 @@ impl Server<'_> {
         }
     }
 
+    /// Returns whether a request that the record shows as started has been withdrawn.
+    ///
+    /// That can happen only if this replica could not mark it as taken. A withdrawal reads the
+    /// record after its own write, so at least one of the two sees the other.
+    pub(super) async fn is_withdrawn(&mut self, id: u64) -> Result<bool> {
+        if self.inbox.control.is_taken(id) {
+            return Ok(false);
+        }
+        self.read_control().await?;
+        Ok(self.inbox.control.has_withdrawn(id))
+    }
+
     /// Notes in the record that the request is answered, by an attempt that has yet to begin.
     pub(super) fn answer_request(&self, record: &mut Record) {
         let Some(Request { id, occurrence, at }) = self.inbox.control.request.clone() else {

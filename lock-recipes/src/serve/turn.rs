@@ -52,6 +52,14 @@ impl Server<'_> {
             () = after(&shutdown, clock, LAST_WRITES) => return Ok(Duration::ZERO),
         }
 
+        if let Some(request) = view.record.running_request()
+            && self.is_withdrawn(request.id).await?
+        {
+            request.declined = Some("it was withdrawn".to_owned());
+            self.write(&lease, &mut view, Unattempted::default()).await?;
+            return Ok(Duration::ZERO);
+        }
+
         self.report_state();
         lease.check(Duration::ZERO)?;
 

@@ -123,6 +123,34 @@ async fn request_is_not_withdrawn_from_a_replica_that_may_not_mark_it_as_taken()
     assert_eq!(request.finished().await.unwrap().outcome, Some(Succeeded));
 }
 
+/// Covers J6.
+#[tokio::test(start_paused = true)]
+async fn withdrawal_that_races_with_a_replica_that_may_only_read_the_request_is_kept() {
+    let mut outcomes = Vec::new();
+    for quarters in 0..48 {
+        let world = World::new();
+        let replica = world.replica_with(None);
+        let replica = replica.hourly(JobBuilder::accept_requests, |_, _| succeed_after(SECOND));
+        for verb in [Verb::TryAcquire, Verb::ReadValue] {
+            replica.faults.always(verb, Fault::DelayAnswer(SECOND / 2));
+        }
+        sleep(20 * SECOND).await;
+        replica.faults.next(Verb::WriteValue, 1, Fault::Fail(Error::new(ErrorKind::Denied, "no")));
+
+        let request = world.job().request_run().await.unwrap();
+        sleep(quarters * SECOND / 4).await;
+        let is_withdrawn = request.withdraw().await.unwrap();
+        sleep(MINUTE).await;
+
+        let has_run = !world.starts().is_empty();
+        assert!(!(is_withdrawn && has_run), "after {quarters} quarters of a second");
+        assert_eq!(request.started().await.is_ok(), has_run, "after {quarters} quarters");
+        outcomes.push(has_run);
+    }
+    outcomes.dedup();
+    assert_eq!(outcomes, [false, true]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn request_that_has_expired_is_not_revived_by_a_run() {
     let world = World::new();
