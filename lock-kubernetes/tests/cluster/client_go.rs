@@ -13,6 +13,9 @@ use crate::support::{Namespace, PATIENCE, soon, until};
 const EAGER: [f32; 3] = [2.0, 1.5, 0.2];
 /// A contender that keeps its Lease on a slow machine.
 const STEADY: [f32; 3] = [180.0, 170.0, 0.2];
+/// A contender that renews once after acquiring, and then not for minutes. client-go fails to
+/// release its Lease if it is stopped during a renewal.
+const IDLE: [f32; 3] = [180.0, 170.0, 120.0];
 
 fn start(namespace: &Namespace, seconds: [f32; 3]) -> Process {
     namespace.server.contender(ADMIN, &namespace.name, "k", seconds)
@@ -76,7 +79,13 @@ async fn client_go_waits_for_as_long_as_our_renewals_last() {
 #[tokio::test]
 async fn we_wait_for_client_go_without_writing() {
     let namespace = Namespace::create().await;
-    let contender = leader(&namespace, STEADY).await;
+    let contender = leader(&namespace, IDLE).await;
+    until(async || {
+        let spec = &namespace.lease("k").await["spec"];
+        spec["renewTime"] != spec["acquireTime"]
+    })
+    .await;
+
     let (locks, log) = namespace.logged().await;
     let waiter = tokio::spawn(locks.lock("k").retry(Backoff::fixed(PATIENCE)).acquire());
     until(async || log.count("WATCH 200") > 0).await;
