@@ -128,7 +128,7 @@ async fn renew_together(holds: Vec<Arc<Hold>>) {
 
     if let Some(probe) = probe
         && Box::pin(renew_alone(Arc::clone(&probe))).await
-        // The batch's late response ends the probe too, perhaps before it has reached the others.
+        // If the batch's late response ended the probe, it is about to confirm the others too.
         && !probe.state().renewal().is_retry_needless(began)
     {
         for hold in failed {

@@ -144,7 +144,8 @@ impl Lingering {
         let ttl = state.validity.span(hold.bound.engine.margins).as_duration();
         let renewal = state.renewal_mut();
         let patience = match renewal.lingering {
-            // Other locks need the slot, and G6 covers only a third of the TTL.
+            // Other locks need the slot, so wait only a little longer than the third of the TTL
+            // that guarantee G6 allows a renewal.
             _ if !has_room => SHORT_WAIT.min(ttl * 3 / 8),
             0 => LONG_WAIT,
             _ => SHORT_WAIT,
