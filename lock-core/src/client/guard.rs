@@ -278,9 +278,13 @@ impl LockGuard {
     /// the lock with the same fencing token. Use [`pass_on`](Self::pass_on) to prevent that.
     ///
     /// If a renewal is in flight, this method first waits for it, for up to the request timeout,
-    /// and then drops it. The lease keeps running out meanwhile. A renewal that the driver has
-    /// accepted can still reach the store after the lock is resumed, and reset the lease to the old
-    /// TTL. If a renewal may have timed out, do not resume with a longer TTL than it used.
+    /// and then drops it. With the default timeout, it waits for up to five seconds if the request
+    /// also renews other locks that have no time left for a retry. The lease keeps running out
+    /// meanwhile.
+    ///
+    /// A renewal that the driver has accepted can still reach the store after the lock is resumed,
+    /// and reset the lease to the old TTL. If a renewal may have timed out, do not resume with a
+    /// longer TTL than it used.
     ///
     /// # Cancel safety
     ///

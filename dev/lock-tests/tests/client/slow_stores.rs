@@ -10,7 +10,8 @@ use lock_core::backend::{
 use lock_core::registry::{LocksConfig, ProviderRegistry};
 use lock_core::{Lock, LockClient, LockGuard, LockProvider, OwnerToken, Result};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
-use tokio::time::{sleep, timeout};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TTL: Duration = Duration::from_secs(30);
@@ -151,6 +152,59 @@ async fn late_response_to_a_batch_extends_every_lease() {
     assert!(guards.iter().all(|guard| guard.is_held()));
 }
 
+/// `detach` drops an unanswered batch, and a short lease has no time left for another slow request.
+///
+/// Covers G6.
+#[tokio::test(start_paused = true)]
+async fn detaching_does_not_cost_the_other_locks_of_a_slow_batch() {
+    for ttl in [7, 10, 14, 18, 30].map(|seconds| seconds * SECOND) {
+        for delay in (0..20).map(|step| ttl * step / 50) {
+            let store = Simple::default();
+            let locks = LockClient::new(store.clone());
+            let mut guards = Vec::new();
+            for key in 0..20 {
+                guards.push(locks.lock(key.to_string()).ttl(ttl).acquire().await.unwrap());
+            }
+            sleep(2 * ttl).await;
+            *store.latency.lock().unwrap() = (ttl / 3).min(SECOND * 49 / 10);
+            sleep(delay).await;
+
+            let detaching: JoinSet<_> = guards.drain(10..).map(LockGuard::detach).collect();
+            detaching.join_all().await;
+            sleep(2 * ttl).await;
+            assert!(guards.iter().all(|guard| guard.is_held()), "TTL {ttl:?}, after {delay:?}");
+        }
+    }
+}
+
+/// Covers G6.
+#[tokio::test(start_paused = true)]
+async fn detaching_waits_longer_only_for_a_batch_that_a_retry_cannot_replace() {
+    let short = 10 * SECOND;
+    for (ttl, chosen, is_longer) in
+        [(short, None, true), (short, Some(SECOND), false), (TTL, None, false)]
+    {
+        let store = Simple::default();
+        let mut locks = LockClient::builder(store.clone());
+        if let Some(timeout) = chosen {
+            locks = locks.request_timeout(timeout);
+        }
+        let locks = locks.build().unwrap();
+        let mut guards = Vec::new();
+        for key in 0..200 {
+            guards.push(locks.lock(key.to_string()).ttl(ttl).acquire().await.unwrap());
+        }
+        let _connection = store.turn.lock().await;
+        sleep(ttl / 3).await;
+
+        let began = Instant::now();
+        guards.into_iter().map(LockGuard::detach).collect::<JoinSet<_>>().join_all().await;
+        let waited = began.elapsed();
+        assert_eq!(waited > chosen.unwrap_or(2 * SECOND), is_longer, "{waited:?} of {ttl:?}");
+        assert!(waited <= ttl * 3 / 8, "{waited:?} of {ttl:?}");
+    }
+}
+
 /// Covers G3, G6.
 #[tokio::test(start_paused = true)]
 async fn dead_connection_is_dropped_in_time_for_a_retry() {
@@ -209,7 +263,7 @@ async fn detaching_waits_for_an_overdue_renewal() {
     let guard = LockClient::new(delayed(3 * SECOND).1).lock("k").acquire().await.unwrap();
     sleep(SECOND).await;
     guard.renew().await.unwrap_err();
-    let began = tokio::time::Instant::now();
+    let began = Instant::now();
     let _ = guard.detach().await;
     assert_eq!(began.elapsed(), SECOND);
 }

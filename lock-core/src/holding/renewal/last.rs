@@ -13,13 +13,22 @@ use crate::holding::hold::Hold;
 pub(crate) struct LastRenewal<'a>(&'a Hold);
 
 impl<'a> LastRenewal<'a> {
-    /// Stops new renewals, and waits for those in flight, for up to a request timeout. Nothing else
-    /// can extend the lease now, so the wait ends shortly before the lock would be lost.
+    /// Stops new renewals, and waits for those in flight, for up to a request timeout or for as
+    /// long as other locks depend on them. Nothing else can extend the lease now, so the wait ends
+    /// shortly before the lock would be lost.
     pub(crate) async fn wait(hold: &'a Hold) -> Self {
         hold.state().renewal_mut().detachment = Detachment::Waiting;
         let last_renewal = Self(hold);
-        let left = hold.stop_at().since(hold.now());
-        wait_for_responses(hold, left.saturating_sub(left / 8)).await;
+        let now = hold.now();
+        let left = hold.stop_at().since(now);
+        let limit = left.saturating_sub(left / 8);
+        wait_for_responses(hold, limit.min(hold.bound.engine.request_timeout)).await;
+
+        let needed_until = hold.state().renewal().batch_needed_until;
+        let longer = needed_until.min(now.after(limit)).since(hold.now());
+        if !longer.is_zero() {
+            wait_for_responses(hold, longer).await;
+        }
         last_renewal
     }
 
@@ -30,7 +39,7 @@ impl<'a> LastRenewal<'a> {
         if hold.state().validity.awaits_response() {
             hold.renewal_queues.detached.notify_waiters();
             // Other tasks own the requests, and drop them as soon as they run.
-            wait_for_responses(hold, Duration::MAX).await;
+            wait_for_responses(hold, hold.bound.engine.request_timeout).await;
         }
     }
 }
@@ -45,9 +54,8 @@ impl Drop for LastRenewal<'_> {
 }
 
 async fn wait_for_responses(hold: &Hold, limit: Duration) {
-    let engine = &hold.bound.engine;
     let is_done = || (!hold.state().validity.awaits_response()).then_some(Ok(()));
-    let _ = engine.limited(limit.min(engine.request_timeout), hold.wait_for(is_done)).await;
+    let _ = hold.bound.engine.limited(limit, hold.wait_for(is_done)).await;
 }
 
 /// Waits until one of these locks has been detached. Their request must then be dropped.

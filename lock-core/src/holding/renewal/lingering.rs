@@ -25,6 +25,7 @@ use crate::backend::caught;
 use crate::clock::Moment;
 use crate::error::Result;
 use crate::holding::hold::Hold;
+use crate::holding::validity::Validity;
 use crate::limiter::Slot;
 use crate::mutex;
 
@@ -84,6 +85,11 @@ impl<T: Send + 'static> Unanswered<T> {
         if urgent.hold.now() >= until {
             return;
         }
+        if members.len() > 1
+            && let Some(until) = members.iter().filter_map(Lingering::irreplaceable_until).max()
+        {
+            holds.iter().for_each(|hold| hold.state().renewal_mut().batch_needed_until = until);
+        }
 
         // The request and its slot move to a task, so that the caller can go on to the retry.
         let bound = &urgent.hold.bound;
@@ -141,17 +147,24 @@ struct Lingering {
 impl Lingering {
     fn new(hold: &Arc<Hold>, sent: Moment, has_room: bool) -> Self {
         let mut state = hold.state();
-        let ttl = state.validity.span(hold.bound.engine.margins).as_duration();
+        let slowest = slowest_response(hold, &state.validity);
         let renewal = state.renewal_mut();
         let patience = match renewal.lingering {
-            // Other locks need the slot, so wait only a little longer than the third of the TTL
-            // that guarantee G6 allows a renewal.
-            _ if !has_room => SHORT_WAIT.min(ttl * 3 / 8),
+            _ if !has_room => slowest, // other locks need the slot
             0 => LONG_WAIT,
             _ => SHORT_WAIT,
         };
         renewal.lingering += 1;
         Self { hold: Arc::clone(hold), sent, patience }
+    }
+
+    /// Returns when a slow store will have responded, if that leaves no time for it to respond to
+    /// a retry as well.
+    fn irreplaceable_until(&self) -> Option<Moment> {
+        let validity = &self.hold.state().validity;
+        let slowest = slowest_response(&self.hold, validity);
+        let until = self.sent.after(slowest);
+        (until.after(slowest) > last_part(&self.hold, validity).0).then_some(until)
     }
 
     /// Returns when to drop the request, or `None` if its response can no longer help this lock.
@@ -171,8 +184,7 @@ impl Lingering {
         }
 
         let stop_at = validity.stop_at(engine.margins);
-        let part = stop_at.since(validity.start(engine.margins)) / LAST_PART;
-        let last_part = stop_at.before(part);
+        let (last_part, part) = last_part(hold, validity);
         // If the store is known to be this slow, no retry could do better.
         let round_trip = engine.latency.of_renewals().saturating_mul(3) / 2;
         let expected = sent.after(round_trip);
@@ -200,6 +212,19 @@ impl Drop for Lingering {
 
         self.hold.changed.notify_waiters();
     }
+}
+
+/// Returns a little more than the longest time that guarantee G6 allows a response.
+fn slowest_response(hold: &Hold, validity: &Validity) -> Duration {
+    SHORT_WAIT.min(validity.span(hold.bound.engine.margins).as_duration() * 3 / 8)
+}
+
+/// Returns the start and the length of the [last part](LAST_PART) of a lease.
+fn last_part(hold: &Hold, validity: &Validity) -> (Moment, Duration) {
+    let margins = hold.bound.engine.margins;
+    let stop_at = validity.stop_at(margins);
+    let length = stop_at.since(validity.start(margins)) / LAST_PART;
+    (stop_at.before(length), length)
 }
 
 /// Brings the next background renewal forward, unless it is already running.

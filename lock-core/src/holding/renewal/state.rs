@@ -33,6 +33,8 @@ pub(crate) struct RenewalState {
     pub(super) lingering: u32,
     /// When one of those last succeeded, early enough to make the retries needless.
     pub(super) retries_needless_at: Moment,
+    /// Until when the other locks in a lingering batch need it, even if this one is detached.
+    pub(super) batch_needed_until: Moment,
     pub(super) detachment: Detachment,
     /// The next renewal skips batching, because batches are failing while single renewals succeed.
     pub(super) renews_alone: bool,
