@@ -1,6 +1,7 @@
 //! What `lock-recipes` needs from the client's internals. It is not public API.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
@@ -13,6 +14,11 @@ use crate::value::LockKey;
 /// Returns a number between zero and one from the client's jitter.
 pub fn jitter(locks: &LockClient) -> f64 {
     locks.engine.jitter.fraction()
+}
+
+/// Returns how long the client waits for one response.
+pub fn request_timeout(locks: &LockClient) -> Duration {
+    locks.engine.request_timeout
 }
 
 /// Returns whether the client names the holder of its locks.

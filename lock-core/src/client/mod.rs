@@ -20,7 +20,8 @@ mod work;
 pub use acquire::Acquire;
 pub use builder::{ClientBuilder, with_host};
 pub use for_recipes::{
-    has_default_metadata, is_fully_renewed, jitter, spawn_before_drain, wait_for_undos,
+    has_default_metadata, is_fully_renewed, jitter, request_timeout, spawn_before_drain,
+    wait_for_undos,
 };
 pub use guard::LockGuard;
 pub use host::Hosting;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::__client::{is_fully_renewed, limit_renewals, spawn_before_drain};
+use lock_core::__client::{is_fully_renewed, limit_renewals, request_timeout, spawn_before_drain};
 use lock_core::clock::{Clock, Moment};
 use lock_core::{Acquire, LockGuard, Result};
 use tokio::task::JoinHandle;
@@ -24,14 +24,17 @@ impl Job {
         let Some(lock) = &self.pause else { return Ok(None) };
         let clock = self.locks.clock();
         loop {
-            let lock = match end.since(clock.now()) {
-                // A timeout of zero would leave the request itself no time.
-                Duration::ZERO => lock.clone().no_wait(),
-                left => lock.clone().standby().wait_at_most(left),
-            };
+            let left = end.since(clock.now());
+            // A short wait could cut its only request short, which would look like an outage.
+            let is_short = left < request_timeout(&self.locks);
+            let lock = lock.clone();
+            let lock = if is_short { lock.no_wait() } else { lock.standby().wait_at_most(left) };
             match lock.acquire().await {
                 Err(error) if error.is_unavailable() && clock.now() < end => {
                     clock.sleep(RETRY_DELAY).await;
+                }
+                Err(error) if error.is_contended() && is_short && clock.now() < end => {
+                    clock.sleep_until(end).await;
                 }
                 result => return result.map(Some),
             }

@@ -173,6 +173,37 @@ async fn outage_does_not_end_the_wait_for_at_least() {
     }
 }
 
+/// The last moments of a wait are too short for a response, which says nothing about the store.
+///
+/// Covers J3, W3.
+#[tokio::test(start_paused = true)]
+async fn short_wait_for_at_least_on_a_slow_link_is_no_outage() {
+    for (at_least, expected) in [(HOUR, Run::Skipped(Skipped::TooSoon)), (SECOND, Run::Done(()))] {
+        for wait in (10..60).map(|tenths| tenths * SECOND / 10) {
+            let Replicas { faults, locks, second, .. } = Replicas::new(at_least);
+            assert_eq!(second.run_now(|_| work(SECOND)).await.unwrap(), Run::Done(()));
+            for verb in [Verb::TryAcquire, Verb::Release] {
+                faults.always(verb, Fault::DelayAnswer(SECOND * 3 / 2));
+            }
+
+            let job = Job::builder(&locks, "job").at_least(at_least).wait_at_most(wait);
+            let run = job.build().unwrap().run(Occurrence::named("1"), |_| work(SECOND)).await;
+            assert_eq!(run.map_err(|error| error.to_string()), Ok(expected.clone()), "{wait:?}");
+        }
+    }
+}
+
+/// Covers J3.
+#[tokio::test(start_paused = true)]
+async fn short_wait_for_at_least_lasts_until_its_end() {
+    let Replicas { locks, second, .. } = Replicas::new(2 * SECOND);
+    assert_eq!(second.run_now(|_| work(SECOND)).await.unwrap(), Run::Done(()));
+
+    let job = Job::builder(&locks, "job").at_least(2 * SECOND).wait_at_most(SECOND * 3 / 2);
+    let run = job.build().unwrap().run(Occurrence::named("1"), |_| work(SECOND)).await;
+    assert_eq!(run.unwrap(), Run::Done(()));
+}
+
 #[tokio::test(start_paused = true)]
 async fn shutdown_ends_the_wait_for_an_unavailable_store_at_once() {
     for after in (0..40).map(|tenths| 5 * SECOND + tenths * SECOND / 10) {
