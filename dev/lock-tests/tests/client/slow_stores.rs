@@ -162,14 +162,14 @@ async fn detaching_does_not_cost_the_other_locks_of_a_slow_batch() {
             let store = Simple::default();
             let locks = LockClient::new(store.clone());
             let mut guards = Vec::new();
-            for key in 0..20 {
+            for key in 0..100 {
                 guards.push(locks.lock(key.to_string()).ttl(ttl).acquire().await.unwrap());
             }
             sleep(2 * ttl).await;
             *store.latency.lock().unwrap() = (ttl / 3).min(SECOND * 49 / 10);
             sleep(delay).await;
 
-            let detaching: JoinSet<_> = guards.drain(10..).map(LockGuard::detach).collect();
+            let detaching: JoinSet<_> = guards.drain(50..).map(LockGuard::detach).collect();
             detaching.join_all().await;
             sleep(2 * ttl).await;
             assert!(guards.iter().all(|guard| guard.is_held()), "TTL {ttl:?}, after {delay:?}");

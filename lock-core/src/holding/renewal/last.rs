@@ -19,17 +19,17 @@ impl<'a> LastRenewal<'a> {
     pub(crate) async fn wait(hold: &'a Hold) -> Self {
         hold.state().renewal_mut().detachment = Detachment::Waiting;
         let last_renewal = Self(hold);
-        let now = hold.now();
-        let left = hold.stop_at().since(now);
-        let limit = left.saturating_sub(left / 8);
-        wait_for_responses(hold, limit.min(hold.bound.engine.request_timeout)).await;
+        let timeout = hold.now().after(hold.bound.engine.request_timeout);
+        let reserve = hold.stop_at().since(hold.now()) / 8;
 
-        let needed_until = hold.state().renewal().batch_needed_until;
-        let longer = needed_until.min(now.after(limit)).since(hold.now());
-        if !longer.is_zero() {
-            wait_for_responses(hold, longer).await;
+        // Both limits can move: a batch may time out, and an earlier renewal may extend the lease.
+        loop {
+            let needed_until = timeout.max(hold.state().renewal().batch_needed_until);
+            let left = needed_until.min(hold.stop_at().before(reserve)).since(hold.now());
+            if left.is_zero() || wait_for_responses(hold, left).await {
+                return last_renewal;
+            }
         }
-        last_renewal
     }
 
     /// Drops the renewals that are still unanswered.
@@ -53,9 +53,10 @@ impl Drop for LastRenewal<'_> {
     }
 }
 
-async fn wait_for_responses(hold: &Hold, limit: Duration) {
+/// Returns whether all responses have arrived within the limit.
+async fn wait_for_responses(hold: &Hold, limit: Duration) -> bool {
     let is_done = || (!hold.state().validity.awaits_response()).then_some(Ok(()));
-    let _ = hold.bound.engine.limited(limit, hold.wait_for(is_done)).await;
+    hold.bound.engine.limited(limit, hold.wait_for(is_done)).await.is_ok()
 }
 
 /// Waits until one of these locks has been detached. Their request must then be dropped.
