@@ -188,7 +188,7 @@ async fn short_wait_for_at_least_on_a_slow_link_is_no_outage() {
 
             let job = Job::builder(&locks, "job").at_least(at_least).wait_at_most(wait);
             let run = job.build().unwrap().run(Occurrence::named("1"), |_| work(SECOND)).await;
-            assert_eq!(run.map_err(|error| error.to_string()), Ok(expected.clone()), "{wait:?}");
+            assert_eq!(run.map_err(|error| error.to_string()), Ok(expected), "{wait:?}");
         }
     }
 }
