@@ -28,10 +28,12 @@ fn assert_caught<F>(bug: F, by: &str, subject: fn(Option<F>) -> Subject)
 where
     F: Copy + Debug + Send + 'static,
 {
-    let assert = || match verdict::run_mutant(PACE, case(by), bug, subject) {
+    // This case takes fewer leases on a slow store, and under load every store seems slow.
+    let pace = if by == "e1_2000_leases_at_once_are_all_kept" { Pace::Paused } else { PACE };
+    let assert = || match verdict::run_mutant(pace, case(by), bug, subject) {
         Some((Verdict::Assertion, _)) => {}
         // Cases that take minutes run only in virtual time, unless they are explicitly enabled.
-        Some((Verdict::Skipped, why)) if PACE == Pace::Real && why.contains("real time") => {}
+        Some((Verdict::Skipped, why)) if pace == Pace::Real && why.contains("real time") => {}
         Some((how, why)) => panic!("{by} does not catch {bug:?} with an assertion: {how:?}, {why}"),
         None => panic!("{by} does not catch {bug:?}"),
     };
