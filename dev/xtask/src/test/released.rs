@@ -19,7 +19,7 @@ const PROGRAMS: [&str; 5] = ["*.md", "docs", "examples", "*/examples/*", ":!dev"
 ///
 /// Empty this list after each release.
 const UPGRADE_STEPS: [(&str, &str, &str); 1] =
-    [("examples/backend/Cargo.toml", r#""0.2""#, r#""0.3""#)];
+    [("examples/backend/Cargo.toml", r#""0.3""#, r#""0.4""#)];
 
 const EXAMPLES: &str = "-p examples -p recipes -p service -p tasks";
 
