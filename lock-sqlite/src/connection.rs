@@ -14,6 +14,7 @@ use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::runtime::Handle;
 
+use crate::checkpoint::Checkpoints;
 use crate::error::{is_busy, translate};
 use crate::file::{self, BUSY_TIMEOUT, Database};
 
@@ -30,6 +31,7 @@ pub(crate) struct Connection {
     path: PathBuf,
     /// The path with links resolved, which tells the connections to one file from the others.
     resolved: PathBuf,
+    checkpoints: Checkpoints,
     database: Mutex<Option<Database>>,
     /// Taken before spawning a blocking task, so that a busy file ties up only one thread. A fair
     /// mutex would pass the turn to its next waiter even if nobody polls that any more.
@@ -41,10 +43,15 @@ impl Connection {
     ///
     /// If the file stays busy for `timeout`, the first operation opens it instead, so that a caller
     /// who is willing to wait for a lock also waits for the file.
-    pub(crate) fn open(path: &Path, timeout: Duration) -> Result<Arc<Self>> {
+    pub(crate) fn open(
+        path: &Path,
+        timeout: Duration,
+        checkpoints: Checkpoints,
+    ) -> Result<Arc<Self>> {
         let connection = Arc::new(Self {
             path: path.to_owned(),
             resolved: file::resolve(path),
+            checkpoints,
             database: Mutex::default(),
             turns: Split::new(|| Sessions::new(1)),
         });
@@ -95,6 +102,10 @@ impl Connection {
                 slot.insert(database.map_err(|error| error.with_effect(Effect::NotApplied))?)
             }
         };
+
+        if let Some(checkpointer) = &mut database.checkpointer {
+            checkpointer.run_if_due(&database.connection);
+        }
         work(&mut database.connection).map_err(|error| translate(&self.path, error))
     }
 
@@ -113,7 +124,7 @@ impl Connection {
         for other in others {
             locked(&other.database).take_if(|database| !database.is_current());
         }
-        file::open(&self.path, timeout)
+        file::open(&self.path, timeout, self.checkpoints)
     }
 }
 
@@ -150,7 +161,10 @@ mod tests {
     #[test]
     fn opening_one_file_does_not_keep_another_open() {
         let directory = tempfile::tempdir().unwrap();
-        let open = |name| Connection::open(&directory.path().join(name), BUSY_TIMEOUT).unwrap();
+        let open = |name| {
+            let path = directory.path().join(name);
+            Connection::open(&path, BUSY_TIMEOUT, Checkpoints::Automatic).unwrap()
+        };
         let busy = open("busy.db");
         let other = open("other.db");
         let log = directory.path().join("other.db-wal");

@@ -5,6 +5,7 @@ use std::path::Path;
 use lock_core::backend::Finding;
 use rusqlite::Connection;
 
+use crate::checkpoint::has_wal_reset_bug;
 use crate::{file, host};
 
 /// Less free space than this, in bytes, is a problem. The log alone grows to about 4 MiB.
@@ -12,11 +13,18 @@ const LOW_SPACE: u64 = 16 << 20;
 
 pub(crate) fn examine(connection: &Connection, path: &Path) -> rusqlite::Result<Vec<Finding>> {
     let journal_mode = file::journal_mode(connection)?;
-    let mut findings = vec![examine_version(&journal_mode), examine_journal(&journal_mode, path)];
-
     let other_tables = "SELECT count(*) FROM sqlite_master
         WHERE type = 'table' AND name <> 'lock_records' AND name NOT LIKE 'sqlite%'";
-    if connection.query_row(other_tables, [], |row| row.get::<_, i64>(0))? > 0 {
+    let is_shared = connection.query_row(other_tables, [], |row| row.get::<_, i64>(0))? > 0;
+
+    // This crate avoids the bug in its own checkpoints, but not in those of other writers.
+    let version = format!("SQLite {}", rusqlite::version());
+    let is_at_risk =
+        is_shared && journal_mode == "wal" && has_wal_reset_bug(rusqlite::version_number());
+    let version = if is_at_risk { wal_reset_bug(&version) } else { Finding::fine(version) };
+
+    let mut findings = vec![version, examine_journal(&journal_mode, path)];
+    if is_shared {
         findings.push(Finding::fine("the file has other tables, whose writers delay the locks"));
     }
 
@@ -48,17 +56,13 @@ pub(crate) fn examine(connection: &Connection, path: &Path) -> rusqlite::Result<
     Ok(findings)
 }
 
-fn examine_version(journal_mode: &str) -> Finding {
-    let version = format!("SQLite {}", rusqlite::version());
-    if journal_mode == "wal" && has_wal_reset_bug(rusqlite::version_number()) {
-        Finding::problem(
-            format!("{version} has the WAL-reset bug"),
-            "Concurrent writers can, in rare cases, lose commits or corrupt the file. Use \
-             SQLite 3.51.3 or later, which rusqlite bundles from version 0.39.",
-        )
-    } else {
-        Finding::fine(version)
-    }
+fn wal_reset_bug(version: &str) -> Finding {
+    Finding::problem(
+        format!("{version} has the WAL-reset bug"),
+        "The file's other writers can, in rare cases, lose commits or corrupt it. Keep the locks \
+         in a separate file, or use SQLite 3.51.3 or later, which rusqlite bundles from version \
+         0.39.",
+    )
 }
 
 fn examine_journal(journal_mode: &str, path: &Path) -> Finding {
@@ -73,11 +77,6 @@ fn examine_journal(journal_mode: &str, path: &Path) -> Finding {
     }
 }
 
-/// The bug is fixed in 3.51.3, and in the backports 3.50.7 and 3.44.6.
-fn has_wal_reset_bug(version: i32) -> bool {
-    !matches!(version, 3_051_003..|3_050_007..3_051_000| 3_044_006..3_045_000)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -90,12 +89,5 @@ mod tests {
             let is_reported = |one: &Finding| one.what.contains(subject) && one.advice.is_none();
             assert!(findings.iter().any(is_reported), "{findings:?}");
         }
-    }
-
-    #[test]
-    fn recognizes_versions_with_the_wal_reset_bug() {
-        let affected = [3_040_001, 3_044_005, 3_046_000, 3_050_002, 3_051_000, 3_051_002];
-        assert!(affected.into_iter().all(has_wal_reset_bug));
-        assert!(![3_044_006, 3_050_007, 3_051_003, 3_053_000].into_iter().any(has_wal_reset_bug));
     }
 }

@@ -12,6 +12,7 @@ use lock_core::{Error, ErrorKind, Result};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 
+use crate::checkpoint::{Checkpointer, Checkpoints};
 use crate::error::{translate, translate_io};
 use crate::host::{self, FileId};
 
@@ -38,6 +39,8 @@ const TABLE: &str = "
 /// An open database, and the identity of the files behind it.
 #[derive(Debug)]
 pub(crate) struct Database {
+    /// Declared first so that it closes first, since only the last connection deletes the log.
+    pub(crate) checkpointer: Option<Checkpointer>,
     pub(crate) connection: Connection,
     /// The path that the database was opened by.
     path: PathBuf,
@@ -128,7 +131,7 @@ pub(crate) fn locate(path: &Path) -> Result<PathBuf> {
 }
 
 /// Opens a database, creating the file and the table if necessary.
-pub(crate) fn open(path: &Path, timeout: Duration) -> Result<Database> {
+pub(crate) fn open(path: &Path, timeout: Duration, checkpoints: Checkpoints) -> Result<Database> {
     let located = locate(path)?;
     create(&located).map_err(|error| translate_io(path, error))?;
     // Taken before opening, so that a replacement in between counts as a change.
@@ -152,6 +155,12 @@ pub(crate) fn open(path: &Path, timeout: Duration) -> Result<Database> {
         }
     };
 
+    let [log, _] = &side_files;
+    let has_checkpointer = checkpoints == Checkpoints::UnderWriteLock
+        && journal_mode(&connection).map_err(|error| translate(path, error))? == "wal";
+    let checkpointer =
+        has_checkpointer.then(|| Checkpointer::new(&connection, &file, log)).transpose()?;
+
     let identify = |side_file: PathBuf| {
         host::copy_group(&file, &side_file);
         host::file_id(&side_file).ok().map(|id| (side_file, id))
@@ -159,6 +168,7 @@ pub(crate) fn open(path: &Path, timeout: Duration) -> Result<Database> {
     let side_files = side_files.into_iter().filter_map(identify).collect();
 
     Ok(Database {
+        checkpointer,
         connection,
         path: path.to_owned(),
         id,

@@ -14,6 +14,7 @@ use lock_register::{
 use rusqlite::TransactionBehavior::Immediate;
 use rusqlite::{OptionalExtension, params};
 
+use crate::checkpoint::Checkpoints;
 use crate::clock::HostClock;
 use crate::connection::{Connection, blocking};
 use crate::examine::examine;
@@ -77,8 +78,11 @@ impl File {
     /// Opens the database at an absolute path, blocking the thread.
     pub(crate) fn open(path: &Path) -> Result<Self> {
         let clock = HostClock::get()?;
-        let writer = Connection::open(path, OPEN_TIMEOUT)?;
-        Ok(Self { clock, reader: Connection::open(path, Duration::ZERO)?, writer })
+        let checkpoints = Checkpoints::for_version(rusqlite::version_number());
+        let writer = Connection::open(path, OPEN_TIMEOUT, checkpoints)?;
+        // Only commits start an automatic checkpoint, so the reader is safe on every version.
+        let reader = Connection::open(path, Duration::ZERO, Checkpoints::Automatic)?;
+        Ok(Self { clock, reader, writer })
     }
 
     /// Runs a conditional write, and flushes it if necessary. Returns `false` after a conflict.
