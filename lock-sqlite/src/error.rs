@@ -26,7 +26,8 @@ pub(crate) fn translate(path: &Path, source: rusqlite::Error) -> Error {
     let (kind, problem) = match code {
         Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => (
             ErrorKind::Unavailable,
-            "is busy: another process has a long transaction, or was stopped in the middle of one",
+            "is busy: another process has a long transaction or was stopped in the middle of one, \
+             or an application writes without a pause",
         ),
         Some(ErrorCode::DiskFull) => FULL,
         // SQLite reports a full disk under these codes when it creates the side files.

@@ -49,6 +49,7 @@ async fn busy_file_is_unavailable_but_keeps_its_locks() {
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
     let error = locks.lock("other").try_acquire().await.unwrap_err();
     assert!(error.is_unavailable() && error.to_string().contains("is busy"), "{error}");
+    assert!(error.to_string().contains("writes without a pause"), "{error}");
     assert!(locks.lock("k").try_acquire().await.unwrap_err().is_held_by_another());
     other.execute_batch("COMMIT").unwrap();
     guard.renew().await.unwrap();
@@ -161,7 +162,6 @@ async fn examine_reports_the_version_and_warns_about_a_rollback_journal() {
     let directory = tempfile::tempdir().unwrap();
     let findings = client(&directory.path().join("locks.db")).await.examine().await.unwrap();
     assert!(findings[0].what.starts_with("SQLite 3."), "{findings:?}");
-    // This also fails if `Cargo.lock` bundles a SQLite with the WAL-reset bug.
     assert!(findings.iter().all(|finding| finding.advice.is_none()), "{findings:?}");
 
     let path = directory.path().join("app.db");
