@@ -35,6 +35,8 @@ const ONCE_OUTCOMES: [RunOutcome; 7] = {
 pub(crate) struct Recipes {
     /// The names that are used as labels.
     names: HashSet<LockKey>,
+    /// Whether a name has been left out of `names`, and a warning logged.
+    has_warned: bool,
     /// The metrics and labels whose counters are initialized.
     initialized: HashSet<(&'static str, Vec<Label>)>,
     /// Each client's role in the elections that it has not left.
@@ -43,12 +45,7 @@ pub(crate) struct Recipes {
 
 impl Recipes {
     pub(crate) fn record(&mut self, event: &Event, recipe: &RecipeEvent) {
-        // Only the first `MAX_NAMES` keys get series of their own. The rest share counters and
-        // histograms, but have no gauges, since they would overwrite each other's values.
-        if self.names.len() < MAX_NAMES {
-            self.names.insert(event.key().clone());
-        }
-        let is_named = self.names.contains(event.key());
+        let is_named = self.admit(event.key());
         let name = if is_named { event.key().as_str() } else { OTHER };
         let labels = with(&common_labels(event), "name", name);
 
@@ -98,6 +95,28 @@ impl Recipes {
             }
             _ => {}
         }
+    }
+
+    /// Returns whether a recipe has series of its own, as the first [`MAX_NAMES`] do.
+    ///
+    /// The rest share counters and histograms, but have no gauges, since they would overwrite each
+    /// other's values.
+    fn admit(&mut self, name: &LockKey) -> bool {
+        if self.names.len() < MAX_NAMES {
+            self.names.insert(name.clone());
+        }
+
+        let is_named = self.names.contains(name);
+        if !is_named && !self.has_warned {
+            self.has_warned = true;
+            tracing::warn!(
+                %name,
+                "the metrics have reached their limit of {MAX_NAMES} recipe names; further jobs \
+                 and elections get no gauges, so `LockJobOverdue` and `LockNoLeader` cannot fire \
+                 for them"
+            );
+        }
+        is_named
     }
 
     /// Initializes a counter to zero for each outcome, so that Prometheus sees the first failure as

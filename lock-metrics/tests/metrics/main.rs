@@ -5,6 +5,8 @@
 mod bridge;
 
 use std::collections::BTreeSet;
+use std::io;
+use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
 use lock_core::observe::{RecipeEvent, Role, RunOutcome};
@@ -186,8 +188,23 @@ async fn election_gauges_sum_clients_with_the_same_name() {
     }
 }
 
+/// Collects the log in memory.
+struct Log(&'static Mutex<Vec<u8>>);
+
+impl io::Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().unwrap().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 #[tokio::test]
-async fn recipe_names_beyond_the_limit_share_a_label() {
+async fn recipe_names_beyond_the_limit_share_a_label_and_one_warning() {
+    static LOG: Mutex<Vec<u8>> = Mutex::new(Vec::new());
+    tracing_subscriber::fmt().with_ansi(false).with_writer(|| Log(&LOG)).init();
     let locks = observed("tenants");
     let replayed = RecipeEvent::OnceRun { outcome: RunOutcome::Replayed, took: None };
     for tenant in 0..510 {
@@ -196,6 +213,13 @@ async fn recipe_names_beyond_the_limit_share_a_label() {
     locks.flush().await;
     assert_eq!(sum("lock_once_requests_total", &["client=\"tenants\""]), 510.0);
     assert_eq!(sum("lock_once_requests_total", &["client=\"tenants\"", "(other)"]), 10.0);
+
+    let log = String::from_utf8(LOG.lock().unwrap().clone()).unwrap();
+    let warnings: Vec<_> = log.lines().filter(|line| line.contains("no gauges")).collect();
+    assert!(
+        matches!(*warnings, [one] if one.contains("WARN") && one.contains("payment/500")),
+        "{log}"
+    );
 }
 
 #[tokio::test]
