@@ -324,7 +324,7 @@ impl<T> Call<T> {
 
             // The holder may be another repeat, so it counts only if there is still no marker
             // afterwards.
-            let holder = self.holder().await;
+            let holder = self.holder().await.ok().flatten();
             if self.once.marker(&self.key).is_visible().await {
                 return Ok(self.await_response().await?);
             }
@@ -409,7 +409,8 @@ impl<T> Call<T> {
         let clock = self.once.locks.clock();
         let end = clock.now().after(RESPONSE_WAIT.max(self.wait));
         let mut pause = MIN_PAUSE;
-        while clock.now() < end && self.holder().await.is_some() {
+        // After an error, the holder may still be there.
+        while clock.now() < end && !matches!(self.holder().await, Ok(None)) {
             if let Some(reply) = self.stored().await? {
                 return Ok(reply);
             }
@@ -423,10 +424,10 @@ impl<T> Call<T> {
         Ok(self.stored().await?.unwrap_or(Reply::Rejected(Rejection::ResponseUnavailable)))
     }
 
-    /// Returns the metadata of the lock's holder, or `None` if no holder is visible.
-    async fn holder(&self) -> Option<String> {
-        let found = self.once.locks.inspect(&self.lock_key).await.ok()?;
-        Some(found.holder()?.metadata().to_string())
+    /// Returns the metadata of the lock's holder, or `None` if the lock is free.
+    async fn holder(&self) -> Result<Option<String>> {
+        let found = self.once.locks.inspect(&self.lock_key).await?;
+        Ok(found.holder().map(|holder| holder.metadata().to_string()))
     }
 
     fn metadata(&self) -> String {

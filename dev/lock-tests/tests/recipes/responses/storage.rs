@@ -69,6 +69,17 @@ async fn finished_work_is_never_reported_as_in_progress() {
     }
 }
 
+/// Covers J7.
+#[tokio::test(start_paused = true)]
+async fn repeat_keeps_waiting_for_the_response_if_inspecting_fails() {
+    let world = world().await;
+    let first = send_into_outage(&world, 3 * SECOND, &[Verb::WriteValue]);
+    let repeat = after(SECOND, send(world.request(), 2));
+    let fail_once = async { world.faults.next(Verb::Inspect, 1, Fault::unavailable()) };
+    let (first, repeat, ()) = tokio::join!(first, repeat, after(2 * SECOND, fail_once));
+    assert_eq!((first.into_result(), repeat), (Ok(1), Ok(1)));
+}
+
 /// Covers J1.
 #[tokio::test(start_paused = true)]
 async fn response_that_cannot_be_replayed_never_reruns_the_work() {
