@@ -4,6 +4,7 @@
 //! of `tokio_postgres::types`.
 
 use std::fmt;
+use std::pin::Pin;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -64,6 +65,11 @@ pub(crate) trait Driver: Send + Sync {
     /// there was one.
     fn close_one(&self) -> bool {
         false
+    }
+
+    /// Returns a future that completes when the application closes the pool, if the pool says so.
+    fn close_event(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        None
     }
 
     /// Returns whether the latest connection is encrypted, unless the application opened it.

@@ -84,6 +84,8 @@ pub(crate) struct Lender {
     /// The abandoned statements that still occupy a connection. Callers that give up quickly would
     /// otherwise fill the pool with those for a blocked key.
     abandoned: Arc<Sessions>,
+    /// Dropping it ends the task that waits for the pool to close.
+    _alive: oneshot::Sender<()>,
 }
 
 /// The connections outside the pool.
@@ -132,7 +134,8 @@ struct Checkout {
 
 impl Lender {
     pub(crate) fn new(pool: Arc<dyn Driver>, is_shared: bool) -> Arc<Self> {
-        Arc::new(Self {
+        let (alive, dropped) = oneshot::channel();
+        let lender = Arc::new(Self {
             pool,
             is_shared,
             reserves: Split::new(Reserve::new),
@@ -141,7 +144,20 @@ impl Lender {
             found_silent: Mutex::default(),
             suspects: AtomicUsize::new(0),
             abandoned: Sessions::new(usize::MAX),
-        })
+            _alive: alive,
+        });
+
+        // The reserve is closed with the pool, even if the application keeps the provider.
+        if let Some(closed) = lender.pool.close_event() {
+            let lender = Arc::downgrade(&lender);
+            tokio::spawn(async move {
+                tokio::select! {
+                    () = closed => lender.upgrade().iter().for_each(|it| it.suspect_idle()),
+                    _ = dropped => {}
+                }
+            });
+        }
+        lender
     }
 
     /// Lends a connection. An error means that the request was not sent.
@@ -380,6 +396,7 @@ impl Lender {
         if (checkout.reserve.is_some() || !self.is_shared)
             && let Some(checkout) = self.offer(checkout)
             && checkout.reserve.is_some()
+            && !checkout.connection.is_closed()
             && (is_in_background() || self.pool.idle() == 0)
         {
             locked(&self.reserves.current().idle).push(checkout);

@@ -170,7 +170,22 @@ impl Drop for SqlxConnection {
         match self.inner.take() {
             // This frees the pool's slot immediately, whereas `close` waits for the socket.
             Some(inner) if self.is_busy => drop(inner.detach()),
-            inner => drop(inner),
+            Some(inner) => drop(self.runtime.spawn(give_back(inner, self.pool.clone()))),
+            None => {}
+        }
+    }
+}
+
+/// Returns a connection to its pool as dropping it would, unless the application closes `pool`.
+///
+/// sqlx 0.8 pings a returned connection, and then keeps it even if the pool was closed meanwhile.
+/// The application cannot wait for the provider's requests in the background to avoid that.
+fn give_back(mut connection: PoolConnection, pool: PgPool) -> impl Future<Output = ()> {
+    let returned = connection.return_to_pool();
+    async move {
+        returned.await;
+        if pool.is_closed() {
+            pool.close().await;
         }
     }
 }

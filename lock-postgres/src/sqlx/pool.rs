@@ -1,5 +1,6 @@
 //! Takes connections from the application's pool, and opens others like them.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,6 +87,10 @@ impl Driver for SqlxPool {
 
     fn size(&self) -> usize {
         self.pool.size() as usize
+    }
+
+    fn close_event(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        Some(Box::pin(self.pool.close_event()))
     }
 
     /// sqlx does not say when a connection was last used, so all idle ones are pinged concurrently.

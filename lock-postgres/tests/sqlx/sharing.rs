@@ -137,6 +137,56 @@ async fn request_cancelled_on_a_silent_connection_frees_its_slot() {
     until(async || pool.size() == 0).await;
 }
 
+/// Waits until the database has no session, as `DROP DATABASE` requires.
+async fn until_unused(database: &Database) {
+    let admin = connect(&database.server.config()).await;
+    let sessions = "SELECT FROM pg_stat_activity WHERE datname = $1";
+    until(async || admin.query(sessions, &[&database.name]).await.unwrap().is_empty()).await;
+}
+
+#[tokio::test]
+async fn closing_the_pool_closes_the_reserve() {
+    let database = Database::create().await;
+    let pool = pool(&database.config(), 1);
+    let provider = provider(&pool).await;
+    let held = acquire(&provider, "k").await;
+    let taken = pool.acquire().await.unwrap();
+    assert!(matches!(soon(held.renew(Ttl::new(TTL).unwrap())).await, Ok(Renewal::Renewed(_))));
+
+    taken.close().await.unwrap();
+    soon(pool.close()).await;
+    until_unused(&database).await;
+}
+
+/// sqlx 0.8 would keep that connection, since it checks only beforehand whether the pool is closed.
+#[tokio::test]
+async fn closing_the_pool_closes_a_connection_that_is_being_returned() {
+    let database = Database::create().await;
+    let gate = Arc::new(tokio::sync::Mutex::new(()));
+    let hook_gate = Arc::clone(&gate);
+    let pool = PgPoolOptions::new()
+        .max_connections(1)
+        .after_release(move |_, _| {
+            let gate = Arc::clone(&hook_gate);
+            Box::pin(async move {
+                drop(gate.lock().await);
+                Ok(true)
+            })
+        })
+        .connect_lazy_with(options(&database.config()));
+    let provider = provider(&pool).await;
+    until(async || pool.num_idle() == 1).await;
+    let shut = gate.lock().await;
+    acquire(&provider, "k").await;
+    // The hook has the third reference while it waits.
+    until(async || Arc::strong_count(&gate) == 3).await;
+
+    let closing = pool.close();
+    drop(shut);
+    soon(closing).await;
+    until_unused(&database).await;
+}
+
 async fn is_blocked(admin: &lock_postgres::tokio_postgres::Client) -> bool {
     let sql = "SELECT FROM pg_locks WHERE NOT granted AND relation = 'locks.keys'::regclass
                AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
