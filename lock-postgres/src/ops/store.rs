@@ -47,6 +47,10 @@ const MAX_REQUEST_AGE: Duration = Duration::from_secs(20);
 /// The interval between sweeps, which delete idle rows.
 const SWEEP: Duration = Duration::from_secs(300);
 
+/// One in this many providers sweeps while it connects, and waits this long for that at most.
+const SWEEP_AT_START_ODDS: u8 = 16;
+const SWEEP_AT_START_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// What connecting has established, with either driver.
 pub(crate) struct Setup {
     pub(crate) driver: Arc<dyn Driver>,
@@ -260,6 +264,15 @@ impl Store {
             self.lender.suspect_idle();
         }
         rows
+    }
+
+    /// Occasionally sweeps before the first lock, because a short program exits before a sweep in
+    /// the background can finish. Doing so every time would make each run scan the table.
+    pub(crate) async fn sweep_at_start(&self) {
+        if fastrand::u8(..SWEEP_AT_START_ODDS) == 0 {
+            // A failure must not prevent connecting, and a sweep in the background reports it.
+            let _ = tokio::time::timeout(SWEEP_AT_START_TIMEOUT, self.sweep()).await;
+        }
     }
 
     /// Starts a sweep in the background, if one is due.

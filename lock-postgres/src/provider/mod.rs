@@ -86,6 +86,7 @@ impl PostgresProvider {
     pub(crate) async fn start(info: ProviderInfo, setup: Setup) -> Result<Self> {
         let store = Arc::new(Store::new(setup));
         store.set_clock().await?;
+        store.sweep_at_start().await;
         Ok(Self { info, store })
     }
 }

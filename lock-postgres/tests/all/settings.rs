@@ -177,6 +177,22 @@ async fn idle_rows_are_deleted_in_batches() {
     until(async || left().await == 0).await;
 }
 
+/// A short program exits before a sweep in the background could finish, so none is started here.
+#[tokio::test]
+async fn idle_rows_are_deleted_by_some_connects_but_not_by_all() {
+    let database = Database::create().await;
+    let admin = connect(&database.config()).await;
+    admin.batch_execute(&schema_sql("locks").unwrap()).await.unwrap();
+    let fill = "INSERT INTO locks.keys VALUES ('k', 1, '{}', '{}', 1) ON CONFLICT DO NOTHING";
+    let connect_sweeps = async || {
+        admin.batch_execute(fill).await.unwrap();
+        PostgresProvider::connect(PostgresConfig::new(database.config())).await.unwrap();
+        admin.query("SELECT FROM locks.keys", &[]).await.unwrap().is_empty()
+    };
+    until(async || connect_sweeps().await).await;
+    until(async || !connect_sweeps().await).await;
+}
+
 #[tokio::test]
 async fn idle_rows_are_deleted_although_all_tables_are_published() {
     let database = Database::create().await;
