@@ -9,10 +9,10 @@ use lock_core::backend::Mode;
 
 use crate::net::proto::KeyValue;
 use crate::net::txn::Span;
-use crate::record::{Hold, Record};
+use crate::record::{Hold, Record, Token};
 
 /// A key in a lock's range.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Entry {
     pub(crate) key: Bytes,
     pub(crate) created: i64,
@@ -46,7 +46,16 @@ impl Entry {
     }
 
     pub(crate) fn holds(&self, mode: Mode) -> bool {
-        self.hold().is_some() && self.mode().is_some_and(|own| own.is_kind_of(mode))
+        self.hold().is_some() && !self.lacks_token() && self.is_kind_of(mode)
+    }
+
+    /// Returns whether this is a permit that has a seat, but has yet to be granted.
+    pub(crate) fn lacks_token(&self) -> bool {
+        self.hold().is_some_and(|hold| hold.token == Token::PENDING)
+    }
+
+    fn is_kind_of(&self, mode: Mode) -> bool {
+        self.mode().is_some_and(|own| own.is_kind_of(mode))
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
@@ -102,6 +111,13 @@ impl Line {
     /// Returns whether a claim that arrives now can be granted at once.
     pub(crate) fn admits(&self, mode: Mode) -> bool {
         self.fits(mode, self.entries.len()) && self.admitted() == self.entries.len()
+    }
+
+    /// Returns whether a claim is a waiter that is due, or a newcomer that can be granted at once.
+    pub(crate) fn has_room_for(&self, claim: &Span, mode: Mode) -> bool {
+        let Some(index) = self.position(claim) else { return self.admits(mode) };
+        let own = &self.entries[index];
+        own.is_waiting() && own.is_kind_of(mode) && index < self.admitted()
     }
 
     /// Another program's lock counts as exclusive.

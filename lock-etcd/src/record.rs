@@ -50,7 +50,7 @@ pub(crate) enum Token {
 impl Hold {
     /// Returns the grant, given the revision at which the record was written.
     pub(crate) fn grant(&self, revision: i64) -> Grant {
-        Grant::new(FencingToken::new(self.token.at(revision))).with_seat(self.seat)
+        self.token.grant(revision).with_seat(self.seat)
     }
 
     pub(crate) fn acquired_at(&self) -> Option<SystemTime> {
@@ -59,6 +59,14 @@ impl Hold {
 }
 
 impl Token {
+    /// Stands in for the token of a permit that has a seat, but has yet to be granted. No token is
+    /// zero, so every version reports this one as unknown.
+    pub(crate) const PENDING: Self = Self::Fixed(0);
+
+    pub(crate) fn grant(self, revision: i64) -> Grant {
+        Grant::new(FencingToken::new(self.at(revision)))
+    }
+
     pub(crate) fn at(self, revision: i64) -> u64 {
         match self {
             Self::Base(base) => base.saturating_add_signed(revision),

@@ -103,6 +103,8 @@ pub(crate) struct Compare {
     pub(crate) target: i32,
     #[prost(bytes = "bytes", tag = 3)]
     pub(crate) key: Bytes,
+    #[prost(int64, optional, tag = 5)]
+    pub(crate) create_revision: Option<i64>,
     #[prost(int64, optional, tag = 6)]
     pub(crate) mod_revision: Option<i64>,
     #[prost(bytes = "bytes", optional, tag = 7)]

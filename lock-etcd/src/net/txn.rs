@@ -8,6 +8,7 @@ const EQUAL: i32 = 0;
 const GREATER: i32 = 1;
 const LESS: i32 = 2;
 
+const CREATE_REVISION: i32 = 1;
 const MOD_REVISION: i32 = 2;
 const VALUE: i32 = 3;
 
@@ -74,6 +75,12 @@ impl Span {
         Compare { mod_revision: Some(next), ..self.compare(MOD_REVISION, LESS) }
     }
 
+    /// Holds if no existing key was created after `revision`.
+    pub(crate) fn has_no_key_created_after(&self, revision: i64) -> Compare {
+        let next = revision.saturating_add(1);
+        Compare { create_revision: Some(next), ..self.compare(CREATE_REVISION, LESS) }
+    }
+
     pub(crate) fn has_value(&self, value: String) -> Compare {
         Compare { value: Some(value.into()), ..self.compare(VALUE, EQUAL) }
     }
@@ -90,7 +97,7 @@ impl Span {
     fn compare(&self, target: i32, result: i32) -> Compare {
         let key = self.start.clone();
         let range_end = self.end.clone();
-        Compare { result, target, key, range_end, mod_revision: None, value: None }
+        Compare { result, target, key, range_end, ..Compare::default() }
     }
 }
 

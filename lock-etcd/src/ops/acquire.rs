@@ -4,30 +4,35 @@
 //! decision is still right. A failed write returns a fresh view. The first view may therefore be a
 //! guess, and each repetition means that another claim has made progress.
 
+use std::sync::atomic::Ordering;
+
 use lock_core::backend::{Attempt, Busy, Effect, Grant, Mode};
 use lock_core::{Error, ErrorKind, Result};
 
 use super::lock::{EtcdLock, IfBusy};
+use super::seating::Outcome;
 use super::store::{Spare, new_hold, seconds};
-use crate::line::Line;
+use crate::line::{Entry, Line};
 use crate::net::Lease;
 use crate::net::proto::{Compare, KeyValue, Op, Txn, TxnResponse};
 use crate::net::txn::Span;
-use crate::record::{self, Hold, Record};
+use crate::record::{self, Hold, Record, Token};
 use crate::waiters::PLACE_TTL;
 
 /// Everything that an attempt depends on.
-struct View {
-    line: Line,
-    is_undone: bool,
-    base: Option<u64>,
+#[derive(Clone)]
+pub(super) struct View {
+    pub(super) line: Line,
+    pub(super) is_undone: bool,
+    pub(super) base: Option<u64>,
 }
 
 impl EtcdLock {
     pub(super) async fn attempt(&self, if_busy: IfBusy) -> Result<Attempt> {
-        let mut has_joined = false;
-        let mut spare = Spare { store: &self.store, lease: None };
-        let attempt = self.decide(if_busy, &mut has_joined, &mut spare).await;
+        self.has_lost_race.store(false, Ordering::Relaxed);
+        let mut has_written = false;
+        let mut spare = Spare::new(&self.store, None);
+        let attempt = self.decide(if_busy, &mut has_written, &mut spare).await;
 
         if let Some(lease) = spare.lease.take() {
             self.store.client.dispose_of(lease.id, seconds(self.claim.ttl())).await;
@@ -36,14 +41,15 @@ impl EtcdLock {
             self.store.waiters.unsubscribe(&self.line, &self.key);
         }
 
-        attempt.map_err(|error| if has_joined { error.with_effect(Effect::Unknown) } else { error })
+        attempt
+            .map_err(|error| if has_written { error.with_effect(Effect::Unknown) } else { error })
     }
 
     async fn decide(
         &self,
         if_busy: IfBusy,
-        has_joined: &mut bool,
-        spare: &mut Spare<'_>,
+        has_written: &mut bool,
+        spare: &mut Spare,
     ) -> Result<Attempt> {
         let mode = self.claim.mode();
         let ttl = seconds(self.claim.ttl());
@@ -60,10 +66,8 @@ impl EtcdLock {
 
             let line = &view.line;
             let position = line.position(&self.key);
-            let can_take = match position.map(|index| (index, &line.entries[index])) {
-                Some((_, own)) if !own.mode().is_some_and(|own| own.is_kind_of(mode)) => false,
-                Some((index, own)) if own.is_waiting() => index < line.admitted(),
-                Some((_, own)) => {
+            let has_seat = match position.map(|index| &line.entries[index]) {
+                Some(own) if own.holds(mode) => {
                     // A repeated attempt never shortens the lease (guarantee E2).
                     let ttl = own.hold().map_or(ttl, |hold| hold.ttl.max(ttl));
                     if let Some(grant) = self.store.prolong(own, ttl).await? {
@@ -72,23 +76,28 @@ impl EtcdLock {
                     view = self.read().await?;
                     continue;
                 }
+                Some(own) => mode.limit().is_some() && own.lacks_token(),
                 None => {
                     reject_data(line)?;
-                    line.admits(mode)
+                    false
                 }
             };
 
             // Another program may have overwritten our key, which is then not ours to replace.
             let has_key = line.entries.iter().any(|entry| entry.key == self.key.start);
-            let may_join = if_busy == IfBusy::Enqueue && is_subscribed && !has_key && !*has_joined;
-            view = if can_take {
-                match self.take(&view, position, spare).await? {
+            let may_join = if_busy == IfBusy::Enqueue && is_subscribed && !has_key && !*has_written;
+            view = if has_seat || line.has_room_for(&self.key, mode) {
+                let taken = match mode.limit().is_some() && !has_seat {
+                    true => self.take_seat(&view, has_written, spare).await?,
+                    false => self.take(&view, spare).await?,
+                };
+                match taken {
                     Ok(grant) => return Ok(Attempt::Granted(grant)),
                     Err(fresh) => fresh,
                 }
             } else if may_join {
                 let fresh = self.join().await?;
-                *has_joined = true;
+                *has_written = true;
                 fresh
             } else {
                 return self.busy(line, is_subscribed).await.map(Attempt::Held);
@@ -138,7 +147,7 @@ impl EtcdLock {
         self.interpret(revision, [(); 3].map(|()| reads.next().unwrap_or_default()))
     }
 
-    fn interpret(
+    pub(super) fn interpret(
         &self,
         revision: i64,
         [claims, tombstone, base]: [Vec<KeyValue>; 3],
@@ -149,34 +158,49 @@ impl EtcdLock {
         Ok(View { line, is_undone: !tombstone.is_empty(), base })
     }
 
-    /// Writes the claim as a holder, at its `position` in the queue or as a newcomer. Returns a
-    /// fresh view if the comparison fails.
-    ///
-    /// The lease was granted during this attempt, so no leader, past or present, can have a
-    /// deadline for it that is earlier than one TTL after the attempt began.
-    async fn take(
+    /// Takes a seat together with the provider's other permits, and then a token if necessary.
+    /// Returns a fresh view if the claim was not granted.
+    async fn take_seat(
         &self,
         view: &View,
-        position: Option<usize>,
-        spare: &mut Spare<'_>,
+        has_written: &mut bool,
+        spare: &mut Spare,
     ) -> Result<Result<Grant, View>> {
         let store = &self.store;
-        let line = &view.line;
-        let ttl = seconds(self.claim.ttl());
-        let lease = match spare.lease.take() {
-            Some(lease) => lease,
-            None => store.client.grant(ttl).await?,
+        let lease = self.lease(spare).await?;
+        let own = match store.seating.request(self, view.clone(), lease, spare).await? {
+            Outcome::Seated(own) => own,
+            Outcome::Refused(fresh) => return Ok(Err(fresh)),
+            Outcome::Skipped => return self.read().await.map(Err),
+            Outcome::Rejected => return self.take(view, spare).await,
         };
 
-        let place = position.map(|index| &line.entries[index]);
-        // The claims behind a waiter were admitted by the limit that it joined with.
-        let mode = place.and_then(|place| place.mode()).unwrap_or(self.claim.mode());
-        let seat = mode.limit().and_then(|_| line.seat(position.unwrap_or(line.entries.len())));
-        let (base, mut txn) = store.on_base(view.base, line.revision);
-        let hold = Hold { seat, ..new_hold(lease, base) };
-        let record = Record::new(&self.claim, mode, Some(hold));
+        *has_written = true;
+        if let Some(index) = view.line.position(&self.key) {
+            store.dispose_of(&view.line.entries[index]).await;
+        }
+        if let Some(hold) = own.hold().filter(|_| !own.lacks_token()) {
+            return Ok(Ok(hold.grant(own.modified)));
+        }
 
-        txn.compare.extend(self.conditions(line, position, mode));
+        spare.lease = Some(lease);
+        let line = Line { revision: own.modified, entries: vec![own], has_nested: false };
+        self.take(&View { line, is_undone: false, base: store.base() }, spare).await
+    }
+
+    /// Writes the claim as a holder, at its position in the line or as a newcomer. Returns a fresh
+    /// view if the comparison fails.
+    async fn take(&self, view: &View, spare: &mut Spare) -> Result<Result<Grant, View>> {
+        let store = &self.store;
+        let line = &view.line;
+        let lease = self.lease(spare).await?;
+
+        let position = line.position(&self.key);
+        let (base, mut txn) = store.on_base(view.base, line.revision);
+        let record = self.holder(line, position, lease, Token::Base(base));
+        let seat = record.hold.and_then(|hold| hold.seat);
+
+        txn.compare.extend(self.conditions(line, position, record.mode));
         txn.success.push(self.key.put(record.encode(), lease.id));
         txn.failure.extend(self.reads());
         let response = self.write(lease, txn).await?;
@@ -186,10 +210,44 @@ impl EtcdLock {
         }
 
         store.set_base(Some(base));
-        if let Some(place) = place {
+        let place = position.map(|index| &line.entries[index]);
+        if let Some(place) = place.filter(|place| place.lease != lease.id) {
             store.dispose_of(place).await;
         }
-        Ok(Ok(hold.grant(response.header.revision)))
+        Ok(Ok(Token::Base(base).grant(response.header.revision).with_seat(seat)))
+    }
+
+    /// Returns a lease that was granted during this attempt, so that no leader, past or present, can
+    /// have a deadline for it that is earlier than one TTL after the attempt began.
+    async fn lease(&self, spare: &mut Spare) -> Result<Lease> {
+        match spare.lease.take() {
+            Some(lease) => Ok(lease),
+            None => self.store.client.grant(seconds(self.claim.ttl())).await,
+        }
+    }
+
+    /// Describes the claim as a holder, at its `position` in the line or as a newcomer.
+    pub(super) fn holder(
+        &self,
+        line: &Line,
+        position: Option<usize>,
+        lease: Lease,
+        token: Token,
+    ) -> Record {
+        let place = position.map(|index| &line.entries[index]);
+        // The claims behind a waiter were admitted by the limit that it joined with.
+        let mode = place.and_then(Entry::mode).unwrap_or(self.claim.mode());
+        let seat = match place.and_then(Entry::hold) {
+            Some(hold) => hold.seat,
+            None => mode.limit().and_then(|_| line.seat(position.unwrap_or(line.entries.len()))),
+        };
+        Record::new(&self.claim, mode, Some(Hold { seat, ..new_hold(lease, token) }))
+    }
+
+    /// Returns the conditions that the claim's key is as in `line`, and that it has not been undone.
+    pub(super) fn is_unchanged(&self, line: &Line, position: Option<usize>) -> [Compare; 2] {
+        let own_revision = position.map_or(0, |index| line.entries[index].modified);
+        [self.store.keys.tombstone(&self.key).is_absent(), self.key.was_written_at(own_revision)]
     }
 
     /// Returns the conditions under which a claim that fits `line` still fits when it is written.
@@ -197,12 +255,11 @@ impl EtcdLock {
     /// They ignore harmless changes where possible, or a distant client would lose every race on a
     /// busy lock.
     fn conditions(&self, line: &Line, position: Option<usize>, mode: Mode) -> Vec<Compare> {
-        let own_revision = position.map_or(0, |index| line.entries[index].modified);
-        let tombstone = self.store.keys.tombstone(&self.key);
-        let mut conditions = vec![tombstone.is_absent(), self.key.was_written_at(own_revision)];
+        let mut conditions = Vec::from(self.is_unchanged(line, position));
         match (mode, position) {
             // A waiter that is due stays due. Only a permit has to choose among the seats.
             (Mode::Exclusive | Mode::Shared, Some(_)) => {}
+            (_, Some(index)) if line.entries[index].lacks_token() => {}
             (Mode::Shared, None) if !line.entries.is_empty() && !line.has_nested => {
                 conditions.extend(self.line.starts_with(&record::tag(mode)));
             }

@@ -21,7 +21,7 @@ use crate::line::Entry;
 use crate::net::Reason;
 use crate::net::proto::Txn;
 use crate::net::txn::Span;
-use crate::record::Record;
+use crate::record::{Record, Token};
 
 /// A member needs two conditions, the base needs one, and etcd allows 128 by default.
 const MAX_MEMBERS: usize = 32;
@@ -104,7 +104,7 @@ impl Store {
         // Each member gets its own lease, which is revoked unless a write uses it.
         let grants = members.iter().map(|member| async move {
             let lease = self.client.grant(seconds(member.claim.ttl())).await?;
-            Ok((member, lease, Spare { store: self, lease: Some(lease) }))
+            Ok((member, lease, Spare::new(self, Some(lease))))
         });
         let mut left = join_all(grants).await.into_iter().collect::<Result<Vec<_>>>()?;
 
@@ -120,7 +120,8 @@ impl Store {
             let mut claims = Vec::new();
             for (Member { claim, line, key, .. }, lease, spare) in &mut left {
                 let tombstone = self.keys.tombstone(key);
-                let record = Record::new(claim, Mode::Exclusive, Some(new_hold(*lease, base)));
+                let record =
+                    Record::new(claim, Mode::Exclusive, Some(new_hold(*lease, Token::Base(base))));
                 txn.compare.extend([line.is_absent(), tombstone.is_absent()]);
                 txn.success.push(key.put(record.encode(), lease.id));
                 txn.failure.extend([line.get_first(), tombstone.get()]);
@@ -138,9 +139,8 @@ impl Store {
 
             if response.succeeded {
                 self.set_base(Some(base));
-                let granted = |lease| BatchResponse::Granted(new_hold(lease, base).grant(revision));
-                let confirmed = left.iter().map(|(one, lease, _)| (one.index, granted(*lease)));
-                return Ok(confirmed.collect());
+                let granted = BatchResponse::Granted(Token::Base(base).grant(revision));
+                return Ok(left.iter().map(|(one, ..)| (one.index, granted)).collect());
             }
 
             // Nothing was written, so the leases are spare again.

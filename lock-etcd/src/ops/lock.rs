@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use lock_core::backend::{
     Attempt, Claim, Hints, Queue, Release, Renewal, Subscription, Ttl, async_trait, require_runtime,
@@ -19,6 +20,7 @@ pub(super) enum IfBusy {
     Enqueue,
 }
 
+#[derive(Clone)]
 pub(crate) struct EtcdLock {
     pub(super) store: Arc<Store>,
     pub(super) claim: Claim,
@@ -26,13 +28,15 @@ pub(crate) struct EtcdLock {
     pub(super) line: Span,
     /// The key of this claim.
     pub(super) key: Span,
+    /// Whether the latest attempt has lost a race for a seat.
+    pub(super) has_lost_race: Arc<AtomicBool>,
 }
 
 impl EtcdLock {
     pub(crate) fn new(store: Arc<Store>, claim: Claim) -> Self {
         let line = store.keys.line(claim.key());
         let key = store.keys.claim(&claim);
-        Self { store, claim, line, key }
+        Self { store, claim, line, key, has_lost_race: Arc::default() }
     }
 }
 
@@ -56,6 +60,10 @@ impl Lock for EtcdLock {
 
     fn as_queue(&self) -> Option<&dyn Queue> {
         Some(self)
+    }
+
+    fn has_met_rival(&self) -> bool {
+        self.has_lost_race.load(Ordering::Relaxed)
     }
 }
 

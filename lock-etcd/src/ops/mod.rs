@@ -16,6 +16,7 @@ mod manage;
 mod pending;
 mod release;
 mod renew;
+mod seating;
 mod store;
 mod values;
 

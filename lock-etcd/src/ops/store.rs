@@ -11,6 +11,7 @@ use lock_core::{Error, ErrorKind, Result};
 use tokio::sync::Semaphore;
 
 use super::pending::{Moves, Strays};
+use super::seating::Seating;
 use crate::config::EtcdConfig;
 use crate::keys::Keys;
 use crate::line::{Entry, Line};
@@ -28,6 +29,7 @@ pub(crate) struct Store {
     pub(crate) keys: Keys,
     pub(super) waiters: Arc<Waiters>,
     pub(super) busy: BusyLocks,
+    pub(super) seating: Seating,
     pub(super) strays: Strays,
     pub(super) moves: Moves,
     /// Limits the moves of batches. After a leader change, thousands would otherwise run at once,
@@ -47,6 +49,7 @@ impl Store {
             keys,
             waiters: Arc::default(),
             busy: BusyLocks::new(),
+            seating: Seating::default(),
             strays: Strays::default(),
             moves: Moves::default(),
             move_slots: Split::new(|| Semaphore::new(config.max_requests)),
@@ -128,24 +131,30 @@ impl Store {
     }
 }
 
-/// A lease that no key is attached to, which is revoked unless a write uses it.
-pub(super) struct Spare<'a> {
-    pub(super) store: &'a Store,
+/// A lease that no grant depends on, which is revoked unless a write uses it.
+pub(super) struct Spare {
+    client: Arc<Client>,
     pub(super) lease: Option<Lease>,
 }
 
-impl Drop for Spare<'_> {
+impl Spare {
+    pub(super) fn new(store: &Store, lease: Option<Lease>) -> Self {
+        Self { client: Arc::clone(&store.client), lease }
+    }
+}
+
+impl Drop for Spare {
     fn drop(&mut self) {
         if let Some(lease) = self.lease {
-            self.store.client.discard(lease.id);
+            self.client.discard(lease.id);
         }
     }
 }
 
 /// Describes a grant that is about to be written on a new lease.
-pub(super) fn new_hold(lease: Lease, base: u64) -> Hold {
+pub(super) fn new_hold(lease: Lease, token: Token) -> Hold {
     let since = Some(wall_micros() / 1_000);
-    Hold { ttl: lease.seconds, term: lease.term, seat: None, token: Token::Base(base), since }
+    Hold { ttl: lease.seconds, term: lease.term, seat: None, token, since }
 }
 
 /// Returns a base with which tokens continue from the current time in microseconds.

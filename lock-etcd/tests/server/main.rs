@@ -17,6 +17,7 @@ mod failover;
 mod leases;
 mod logins;
 mod requests;
+mod seating;
 mod slow_members;
 mod suites;
 #[path = "../support/mod.rs"]

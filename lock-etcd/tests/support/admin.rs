@@ -52,6 +52,11 @@ impl Admin {
         key
     }
 
+    pub(crate) fn put(&self, Key { name, value, lease, .. }: &Key) {
+        let [key, value] = [name, value].map(|text| STANDARD.encode(text));
+        self.call("kv/put", &json!({ "key": key, "value": value, "lease": lease.to_string() }));
+    }
+
     pub(crate) fn delete(&self, prefix: &str) {
         self.call("kv/deleterange", &range(prefix));
     }
