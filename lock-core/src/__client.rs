@@ -4,8 +4,8 @@
 
 use crate::backend::Grant;
 pub use crate::client::{
-    Hosting, as_work, check_seen_loss, has_default_metadata, has_task_panicked, is_fully_renewed,
-    jitter, limit_renewals, release_after_work, request_timeout, run_work, spawn_before_drain,
+    Hosting, check_seen_loss, has_default_metadata, has_task_panicked, is_fully_renewed, jitter,
+    limit_renewals, release_after_work, request_timeout, run_work, spawn_before_drain,
     wait_for_undos, with_host,
 };
 pub use crate::observe::host::Host;

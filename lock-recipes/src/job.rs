@@ -13,7 +13,7 @@ use std::slice;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use lock_core::__client::{as_work, check_seen_loss, has_task_panicked, jitter, run_work};
+use lock_core::__client::{check_seen_loss, has_task_panicked, jitter, run_work};
 use lock_core::clock::Moment;
 use lock_core::observe::{RecipeEvent, RunOutcome};
 use lock_core::{Acquire, CancellationToken, Error, ErrorKind, Lease, LockClient, LockKey, Result};
@@ -148,9 +148,9 @@ impl Job {
     /// [`serve`](Self::serve) to limit the attempts.
     ///
     /// **Work that stops early must return `Err`**, because `Ok` is recorded as a success. The only
-    /// exception is work that has found the lock lost through [`Lease::lost`], [`Lease::is_held`]
-    /// or [`Lease::check`], either itself or in a task from [`Lease::spawn`]. Its run counts as
-    /// interrupted, so check the lease before each step rather than after the last one.
+    /// exception is a loss that any clone of the [`Lease`] has reported, or that has cancelled its
+    /// [token](Lease::cancellation_token). The run then counts as interrupted, so check the lease
+    /// before each step rather than after the last one.
     ///
     /// # Errors
     ///
@@ -426,7 +426,7 @@ impl Job {
         let clock = self.locks.clock();
         let limit = self.at_most.unwrap_or(Duration::MAX);
         let until = clock.now().after(limit);
-        let work = as_work(lease, run_work(slice::from_ref(lease), until, work));
+        let work = run_work(slice::from_ref(lease), until, work);
 
         let ended = tokio::select! {
             biased;

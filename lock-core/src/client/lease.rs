@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::host::Hosting;
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind, Result};
-use crate::holding::{Hold, HoldingTask, witness};
+use crate::holding::{Hold, HoldingTask};
 use crate::loss::{AtRisk, Loss};
 use crate::observe::HoldOutcome;
 use crate::value::{FencingToken, LockKey, Metadata, OwnerFingerprint, OwnerToken};
@@ -123,6 +123,9 @@ impl Lease {
     /// This reads the local clock and performs no I/O. It becomes `false` before the lease can
     /// expire on the backend, even if the machine was suspended.
     ///
+    /// Once any clone of a job's lease has reported a loss, here or through another method, the run
+    /// is not recorded as done (guarantee J2).
+    ///
     /// # Examples
     ///
     /// ```
@@ -143,11 +146,7 @@ impl Lease {
     /// # }
     /// ```
     pub fn is_held(&self) -> bool {
-        let is_held = !self.hold.left().is_zero();
-        if !is_held {
-            witness::note_loss(&self.hold);
-        }
-        is_held
+        !self.left().is_zero()
     }
 
     /// Checks that the lock is guaranteed to be held for at least another `min_left` (guarantee
@@ -175,21 +174,20 @@ impl Lease {
     /// # }
     /// ```
     pub fn check(&self, min_left: Duration) -> Result<()> {
-        self.require(min_left).inspect_err(|_| {
-            // A lease that merely has too little time left is not lost.
-            if self.hold.left().is_zero() {
-                witness::note_loss(&self.hold);
-            }
-        })
-    }
-
-    /// Like [`check`](Self::check), for our own calls, which do not count as the work's.
-    pub(super) fn require(&self, min_left: Duration) -> Result<()> {
-        let left = self.hold.left();
+        let left = self.left();
         if left.is_zero() || left < min_left {
             return Err(self.lost_error());
         }
         Ok(())
+    }
+
+    /// Returns the time that is left, for an answer to the application.
+    fn left(&self) -> Duration {
+        let left = self.hold.left();
+        if left.is_zero() {
+            self.hold.record_told();
+        }
+        left
     }
 
     /// Builds the error returned when the hold has ended or has too little time left.
@@ -208,7 +206,7 @@ impl Lease {
     ///
     /// Each renewal updates it. Returns `None` once [`is_held`](Self::is_held) is `false`.
     pub fn held_until(&self) -> Option<Moment> {
-        (!self.hold.left().is_zero()).then(|| self.hold.deadline())
+        self.is_held().then(|| self.hold.deadline())
     }
 
     /// Returns the time, on the client's clock, at which the lock was acquired.
@@ -324,7 +322,7 @@ impl Lease {
     pub async fn lost(&self) -> Option<Loss> {
         match self.hold.wait_for_end().await {
             HoldOutcome::Lost(loss) => {
-                witness::note_loss(&self.hold);
+                self.hold.record_told();
                 Some(loss)
             }
             HoldOutcome::GivenBack | HoldOutcome::Detached | HoldOutcome::Forgotten => None,
@@ -362,8 +360,11 @@ impl Lease {
     /// # }
     /// ```
     pub async fn at_risk(&self) -> Option<AtRisk> {
-        let (risk, failures) =
-            self.hold.wait_for_risk(self.reported.load(Ordering::Relaxed)).await?;
+        let reported = self.reported.load(Ordering::Relaxed);
+        let Some((risk, failures)) = self.hold.wait_for_risk(reported).await else {
+            self.hold.record_told();
+            return None;
+        };
         self.reported.store(failures, Ordering::Relaxed);
         Some(risk)
     }
@@ -372,6 +373,9 @@ impl Lease {
     ///
     /// Any clone of the token can cancel it, so pass a `child_token` to each of your tasks. The
     /// first call spawns a task on the current runtime, which runs for as long as the lock is held.
+    ///
+    /// If a loss cancels the token of a job's lease, the run is not recorded as done, whether or not
+    /// the work has checked the token (guarantee J2).
     ///
     /// # Examples
     ///
@@ -471,10 +475,10 @@ impl Lease {
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         let holding = HoldingTask::new(&self.hold);
-        let task = witness::enlist(&self.hold, async move {
+        let task = async move {
             let _holding = holding;
             task.await
-        });
+        };
         if self.is_hosted() {
             tokio::spawn(Hosting::under(slice::from_ref(self)).run(task))
         } else {

@@ -29,6 +29,4 @@ pub use lease::Lease;
 pub use listing::Listing;
 pub use lock_client::LockClient;
 pub use release_error::ReleaseError;
-pub use work::{
-    as_work, check_seen_loss, has_task_panicked, limit_renewals, release_after_work, run_work,
-};
+pub use work::{check_seen_loss, has_task_panicked, limit_renewals, release_after_work, run_work};

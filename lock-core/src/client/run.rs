@@ -17,6 +17,7 @@ use super::work::{release_after_work, run_work};
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind, Result};
 use crate::loss::Loss;
+use crate::observe::HoldOutcome;
 
 impl Acquire {
     /// Gives the work passed to [`run`](Acquire::run) a grace period to clean up when it must stop.
@@ -321,28 +322,29 @@ async fn run_until_stopped<F: Future>(
     grace: Duration,
 ) -> Option<F::Output> {
     let mut work = pin!(run_work(slice::from_ref(lease), Moment::NEVER, || work));
+    // Unlike `Lease::lost`, the hold does not take this wait for the application's.
     let hold = &lease.hold;
     let clock = &lease.hold.bound.engine.clock;
 
     // The grace period starts with the loss or the cancellation, whichever comes first.
-    let (loss, limit) = tokio::select! {
+    let (ended, limit) = tokio::select! {
         biased;
         // Work that never yields can outlive its lease, so check the clock.
         output = &mut work => return output.ok().filter(|_| lease.is_held()),
-        loss = lease.lost() => (loss, clock.now().after(grace)),
+        ended = hold.wait_for_end() => (ended, clock.now().after(grace)),
         () = wait_for_cancellation(cancelled) => {
             let limit = clock.now().after(grace);
             tokio::select! {
                 biased;
                 output = &mut work => return output.ok().filter(|_| lease.is_held()),
-                loss = lease.lost() => (loss, limit),
+                ended = hold.wait_for_end() => (ended, limit),
                 () = clock.sleep_until(limit) => return None,
             }
         }
     };
 
     // Let the work finish until the lease's deadline, unless the key is known to be gone already.
-    if !matches!(loss, Some(Loss::NotYours)) {
+    if !matches!(ended, HoldOutcome::Lost(Loss::NotYours)) {
         tokio::select! {
             biased;
             () = clock.sleep_until(limit.min(hold.deadline())) => {}

@@ -132,7 +132,7 @@ impl Lease {
     /// As for [`set_value`](Self::set_value), except that [`ErrorKind::Lost`] means that the lock
     /// is no longer held.
     pub async fn delete_value(&self, seen: &ValueSnapshot) -> Result<()> {
-        self.require(Duration::ZERO)?;
+        self.check(Duration::ZERO)?;
         // Backends have no delete operation, so let an empty value expire.
         let write = async { self.swap(seen, self.writing_token()?, Vec::new(), Ttl::MIN).await };
         write.await.map_err(|error| self.hold.bound.explain(error, Operation::WriteValue))?;

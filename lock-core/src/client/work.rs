@@ -11,7 +11,7 @@ use super::guard::LockGuard;
 use super::lease::Lease;
 use crate::clock::Moment;
 use crate::error::Result;
-use crate::holding::{tasks, witness};
+use crate::holding::tasks;
 
 /// Runs work under these leases and waits for its tasks, or records that it was interrupted.
 ///
@@ -40,18 +40,15 @@ pub async fn run_work<F: Future>(
     Ok(output)
 }
 
-/// Marks a future as the work under this lease, for [`check_seen_loss`].
-pub fn as_work<F: Future>(lease: &Lease, work: F) -> impl Future<Output = F::Output> + use<F> {
-    witness::enlist(&lease.hold, work)
-}
-
-/// Checks whether work that was [marked](as_work) may have stopped early because of a loss.
+/// Checks whether the work may have stopped early because of a loss.
+///
+/// Any clone of the lease counts, so our own code must not query one while the work runs.
 ///
 /// # Errors
 ///
-/// Fails if the work or one of its tasks has found the lock lost.
+/// Fails if the lease or its cancellation token has reported a loss.
 pub fn check_seen_loss(lease: &Lease) -> Result<()> {
-    if witness::has_seen_loss(&lease.hold) { Err(lease.lost_error()) } else { Ok(()) }
+    if lease.hold.was_loss_told() { Err(lease.lost_error()) } else { Ok(()) }
 }
 
 /// Returns whether a task has panicked while [`run_work`] waited for it.

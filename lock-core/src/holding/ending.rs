@@ -187,7 +187,7 @@ impl Hold {
             self.bound.engine.wait_queues.record_release(self.bound.key(), WakeHead::Always);
         }
         if let (HoldOutcome::Lost(_), Some(cancellation)) = (&outcome, cancellation) {
-            cancellation.cancel();
+            self.cancel_for_loss(&cancellation);
         }
         self.report_end(outcome);
     }

@@ -4,15 +4,12 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
 use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
 
 use super::renewal::RenewalQueues;
 use super::settlement::Settlement;
 use super::state::{ColdState, HoldSettings, HoldState};
 use super::validity::Validity;
-use crate::__private::spawn_on;
 use crate::clock::Moment;
 use crate::engine::wait_queue::Received;
 use crate::engine::{Bound, Engine};
@@ -240,30 +237,6 @@ impl Hold {
                 () = self.bound.engine.clock.sleep_until(self.stop_at()) => {}
             }
         }
-    }
-
-    /// Returns a token that is cancelled when the lock is lost.
-    ///
-    /// The first call spawns a task that runs until the hold ends.
-    pub(crate) fn watch_for_loss(self: &Arc<Self>) -> CancellationToken {
-        let (token, is_new) = {
-            let mut state = self.state();
-            let slot = &mut state.cold.get_or_insert_default().cancellation;
-            let is_new = slot.is_none();
-            (slot.get_or_insert_default().clone(), is_new)
-        };
-
-        if is_new {
-            let hold = Arc::clone(self);
-            // Prefer the caller's runtime, since the acquisition's may have shut down.
-            let runtime = Handle::try_current().unwrap_or_else(|_| self.bound.runtime.clone());
-            spawn_on(&runtime, async move { drop(hold.wait_for_end().await) });
-        }
-
-        if let Some(HoldOutcome::Lost(_)) = self.over() {
-            token.cancel();
-        }
-        token
     }
 
     /// Builds the error returned when the hold has ended or has too little time left.

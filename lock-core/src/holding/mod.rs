@@ -18,6 +18,7 @@
 mod ending;
 mod hold;
 mod lease_change;
+mod notice;
 mod release;
 mod renewal;
 mod settlement;
@@ -25,7 +26,6 @@ mod state;
 pub(crate) mod takeover;
 pub(crate) mod tasks;
 mod validity;
-pub(crate) mod witness;
 
 pub(crate) use hold::{Hold, Obtained};
 pub(crate) use renewal::{RenewalQueues, keep_alive, renew_for_caller};

@@ -60,8 +60,8 @@ pub(super) struct HoldState {
 pub(super) struct ColdState {
     pub(super) renewal: RenewalState,
     pub(super) tasks: Tasks,
-    /// See [`witness`](super::witness).
-    pub(super) has_work_seen_loss: bool,
+    /// A lease or its cancellation token has told the application that the lock is lost.
+    pub(super) was_loss_told: bool,
     /// The end of the maximum hold time. Renewals do not extend it.
     pub(super) hold_until: Option<Moment>,
     /// When the grant arrived, if the owner had to wait for it.

@@ -90,9 +90,8 @@ impl JobRun {
 
     /// Returns the lease of the job's lock.
     ///
-    /// If the work, or a task from [`Lease::spawn`], finds the lock lost through [`Lease::lost`],
-    /// [`Lease::is_held`] or [`Lease::check`], the attempt counts as interrupted even if the work
-    /// returns `Ok`.
+    /// If any clone of it reports a loss, or a loss cancels its [token](Lease::cancellation_token),
+    /// the attempt counts as interrupted even if the work returns `Ok`.
     ///
     /// **Do not set its [value](Lease::set_value)**, which is the job's record. Keep checkpoints
     /// under a lock with another key.

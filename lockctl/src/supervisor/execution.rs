@@ -143,7 +143,6 @@ impl<'a> Execution<'a> {
 
         let mut is_lost = false;
         loop {
-            self.announce_renewal();
             tokio::select! {
                 biased;
                 report = self.guardian.next() => {
@@ -168,6 +167,9 @@ impl<'a> Execution<'a> {
                 Some(forwarded) = signals.recv() => self.receive(forwarded),
                 () = tokio::time::sleep(interval) => {}
             }
+            // This comes last, because finding the lease lost keeps a finished job from being
+            // recorded.
+            self.announce_renewal();
         }
     }
 

@@ -17,25 +17,37 @@ enum Step {
     AwaitsLoss,
     PollsIsHeld,
     PollsCheck,
+    PollsHeldUntil,
+    WatchesRisk,
+    AwaitsToken,
+    TakesTokenAfterTheLoss,
+    LooksOnAnotherThread,
     JoinsTaskThatLooks,
+    JoinsHeartbeat,
     LooksUnderAnotherJob,
     LeavesTaskThatPanics,
 
     NeverLooks,
     LooksBeforeTheLoss,
     AsksForTooMuchTime,
-    JoinsHeartbeat,
-    MakesOurCodeLook,
+    CancelsTheToken,
+    CancelsTheTokenBeforeTheLoss,
     SeesLossOfAnotherLock,
     JoinsTaskThatPanics,
     LeavesTaskThatIsAborted,
 }
 
-const UNFINISHED: [Step; 6] = [
+const UNFINISHED: [Step; 12] = [
     Step::AwaitsLoss,
     Step::PollsIsHeld,
     Step::PollsCheck,
+    Step::PollsHeldUntil,
+    Step::WatchesRisk,
+    Step::AwaitsToken,
+    Step::TakesTokenAfterTheLoss,
+    Step::LooksOnAnotherThread,
     Step::JoinsTaskThatLooks,
+    Step::JoinsHeartbeat,
     Step::LooksUnderAnotherJob,
     Step::LeavesTaskThatPanics,
 ];
@@ -44,8 +56,8 @@ const FINISHED: [Step; 8] = [
     Step::NeverLooks,
     Step::LooksBeforeTheLoss,
     Step::AsksForTooMuchTime,
-    Step::JoinsHeartbeat,
-    Step::MakesOurCodeLook,
+    Step::CancelsTheToken,
+    Step::CancelsTheTokenBeforeTheLoss,
     Step::SeesLossOfAnotherLock,
     Step::JoinsTaskThatPanics,
     Step::LeavesTaskThatIsAborted,
@@ -76,7 +88,7 @@ impl Site {
 
     async fn work(&self, lease: Lease, step: Step) -> Result<()> {
         let elsewhere = LockClient::new(MemoryProvider::new());
-        let token = lease.cancellation_token();
+        let unnoticed_loss = || self.lose(poll(|| self.locks.counts().held > 0));
         let clone = lease.clone();
         let look = async move { clone.lost().await };
         let panic = async {
@@ -88,24 +100,37 @@ impl Site {
             Step::AwaitsLoss => self.lose(look).await,
             Step::PollsIsHeld => self.lose(poll(|| lease.is_held())).await,
             Step::PollsCheck => self.lose(poll(|| lease.check(Duration::ZERO).is_ok())).await,
+            Step::PollsHeldUntil => self.lose(poll(|| lease.held_until().is_some())).await,
+            Step::WatchesRisk => {
+                self.lose(async { while lease.at_risk().await.is_some() {} }).await
+            }
+            Step::AwaitsToken => self.lose(lease.cancellation_token().cancelled_owned()).await,
+            Step::TakesTokenAfterTheLoss => {
+                unnoticed_loss().await;
+                assert!(lease.cancellation_token().is_cancelled());
+            }
+            Step::LooksOnAnotherThread => {
+                unnoticed_loss().await;
+                assert!(!tokio::task::spawn_blocking(move || lease.is_held()).await.unwrap());
+            }
             Step::JoinsTaskThatLooks => self.lose(lease.spawn(look)).await,
+            Step::JoinsHeartbeat => self.lose(tokio::spawn(look)).await,
             Step::LooksUnderAnotherJob => {
                 let inner = Job::builder(&elsewhere, "inner").build()?;
                 self.lose(Box::pin(inner.run_now(async |_| Result::<_>::Ok(look.await)))).await;
             }
             Step::LeavesTaskThatPanics => drop(lease.spawn(panic)),
 
-            Step::NeverLooks => self.lose(token.cancelled()).await,
+            Step::NeverLooks => unnoticed_loss().await,
             Step::LooksBeforeTheLoss => {
                 assert!(lease.is_held() && timeout(SECOND, look).await.is_err());
-                self.lose(token.cancelled()).await;
+                unnoticed_loss().await;
             }
             Step::AsksForTooMuchTime => assert!(lease.check(HOUR).is_err()),
-            Step::JoinsHeartbeat => self.lose(tokio::spawn(look)).await,
-            Step::MakesOurCodeLook => {
-                let value = self.locks.value("job").await?;
-                self.lose(poll(|| lease.held_until().is_some())).await;
-                assert!(lease.delete_value(&value).await.unwrap_err().is_lost());
+            Step::CancelsTheToken => lease.cancellation_token().cancel(),
+            Step::CancelsTheTokenBeforeTheLoss => {
+                lease.cancellation_token().cancel();
+                unnoticed_loss().await;
             }
             Step::SeesLossOfAnotherLock => {
                 let other = elsewhere.lock("other").max_hold(SECOND).acquire().await?;
@@ -190,22 +215,6 @@ async fn check_of_the_lease_during_a_shutdown_is_no_interruption() {
         lease.check(Duration::ZERO)
     });
     assert_eq!(run.await.unwrap(), Run::Done(()));
-}
-
-#[tokio::test(start_paused = true)]
-async fn future_beside_the_work_in_the_same_task_is_not_the_work() {
-    let site = Site::new();
-    let (send, receive) = tokio::sync::oneshot::channel::<Lease>();
-    let run = site.job.run_detailed(Occurrence::named("1"), |lease| {
-        send.send(lease.clone()).unwrap();
-        async {
-            site.work(lease, Step::NeverLooks).await?;
-            sleep(SECOND).await;
-            Result::<_>::Ok(())
-        }
-    });
-    let (run, loss) = tokio::join!(run, async { receive.await.unwrap().lost().await });
-    assert!(loss.is_some() && run.unwrap().output().unwrap().recorded.is_ok());
 }
 
 /// Covers J1.
