@@ -282,6 +282,12 @@ impl Acquisition {
         self.bound.engine.clock.now()
     }
 
+    /// Returns whether this acquisition, or another in its queue, has found the key held.
+    pub(super) fn was_held(&self) -> bool {
+        self.observed.was_held
+            || self.waiter.as_ref().is_some_and(|waiter| waiter.queue_state().was_held)
+    }
+
     /// Updates the wait queue's shared state, if this acquisition is in a queue.
     pub(super) fn update_queue_state(&self, change: impl FnOnce(&mut QueueState)) {
         if let Some(waiter) = &self.waiter {

@@ -12,6 +12,8 @@ use crate::error::{Error, ErrorKind};
 pub(super) struct Observations {
     /// Another owner was seen holding the key, or competing for it.
     pub(super) held: bool,
+    /// What a local queue knew as `was_held` when this acquisition left it to change its owner.
+    pub(super) was_held: bool,
     /// The last "held" response to this acquisition's own attempts, and when it arrived.
     holder: Option<(Moment, Busy)>,
     /// When the current foreign holder was first seen, or `None` if the holder is not foreign.

@@ -32,6 +32,7 @@ impl Acquisition {
     /// * This owner gives up its place in the store's queue, but goes on waiting.
     pub(super) fn rotate_owner(&mut self) -> Result<()> {
         let fresh = self.bound.claim.clone().with_new_owner((self.bound.engine.mint)()?);
+        self.observed.was_held = self.was_held();
         self.undo();
 
         self.bound.rebind(fresh);

@@ -11,6 +11,8 @@ use tokio::time::{Instant, advance, sleep};
 
 use super::seconds;
 
+const SILENCE: Fault = Fault::DelayAnswer(Duration::from_hours(1));
+
 /// A key that one client holds, and the client that waits for it through `faults`.
 struct Contest {
     holder: LockGuard,
@@ -64,6 +66,40 @@ async fn waiter_outlasts_an_outage_that_the_holder_would_survive() {
     }
     contest.holder.release().await.unwrap();
     assert!(waiting.await.unwrap().0.unwrap().is_held());
+}
+
+/// A request that times out makes its waiter change its owner, and so leave the local queue.
+#[tokio::test(start_paused = true)]
+async fn waiters_outlast_a_silent_outage_and_newcomers_do_not() {
+    for count in [1, 2, 20] {
+        let contest = Contest::new(None).await;
+        let mut waiters = Vec::new();
+        for _ in 0..count {
+            waiters.push(tokio::spawn(contest.lock(30).run(async |_| ())));
+        }
+        sleep(seconds(1)).await;
+
+        contest.faults.always(Verb::TryAcquire, SILENCE);
+        sleep(seconds(10)).await;
+        let began = Instant::now();
+        assert_gives_up(start(contest.lock(30)).await, began, 5).await;
+        tokio::time::sleep_until(began + seconds(15)).await;
+
+        contest.faults.clear();
+        contest.holder.release().await.unwrap();
+        for waiter in waiters {
+            waiter.await.unwrap().unwrap();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_outage_ends_a_wait_after_its_ttl() {
+    let contest = Contest::new(None).await;
+    let waiting = start(contest.lock(30)).await;
+    contest.faults.always(Verb::TryAcquire, SILENCE);
+    // The outage counts from the first timeout.
+    assert_gives_up(waiting, Instant::now() + seconds(2), 30).await;
 }
 
 /// Only the head of the queue makes attempts, and it may be the most or the least patient.
