@@ -3,7 +3,7 @@
 use super::acquisition::Acquisition;
 use super::listening::Listener;
 use crate::engine::Undo;
-use crate::engine::wait_queue::Waiter;
+use crate::engine::wait_queue::{Picked, Waiter};
 use crate::error::Result;
 
 /// What this owner may have left in the store. Unless the key was granted, any of these flags
@@ -41,13 +41,26 @@ impl Acquisition {
         Ok(())
     }
 
+    /// Continues with a new lock object for an owner that a hand-over has named.
+    ///
+    /// A backend may skip the release of an object whose attempts have only read. That object knows
+    /// nothing of the hand-over, which may not even have reached the backend yet.
+    pub(super) fn forget_attempts(&mut self) {
+        if self.attempts > 0 {
+            self.bound.rebind(self.bound.claim.clone());
+        }
+    }
+
     /// Undoes, in the background, whatever this owner may have left in the store.
     pub(super) fn undo(&mut self) {
-        let handed = self.waiter.take().is_some_and(Waiter::leave);
+        let picked = self.waiter.take().map_or(Picked::Never, Waiter::leave);
         let UndoState { in_flight, stray, in_store, granted } =
             std::mem::take(&mut self.undo_state);
-        let uncertain = in_flight || stray || handed;
+        let uncertain = in_flight || stray || picked == Picked::Pending;
         if !granted && (uncertain || in_store) {
+            if picked != Picked::Never {
+                self.forget_attempts();
+            }
             self.bound.undo(Undo { may_be_queued: in_store, is_reported: uncertain });
         }
     }

@@ -17,7 +17,6 @@ impl<R: Register> HandOver for RegisterLock<R> {
         self.claim.mode().require_hand_over_to(next.mode())?;
         let max_holders = self.register.limits().holders();
         let next = next.clone();
-        self.queues.record_holder();
 
         let found_held = Arc::new(AtomicBool::new(false));
         let has_seen = Arc::clone(&found_held);

@@ -131,14 +131,13 @@ impl<R: Register> RegisterLock<R> {
     }
 
     /// Returns whether a write for this claim may have been made by another object.
+    ///
+    /// Hand-overs do not count, because the client releases their owners through a new object.
     fn may_have_been_served(&self) -> bool {
         // The first attempt of an exclusive claim can be part of a batch.
         let may_be_batched = self.claim.mode() == Mode::Exclusive
             && self.shared.has_coalesced.load(Ordering::SeqCst);
-        let may_be_handed = self.has_queue
-            && self.register.limits().has_cheap_requests()
-            && self.queues.has_had_holder.load(Ordering::SeqCst);
-        may_be_batched || may_be_handed || self.shares_writes()
+        may_be_batched || self.shares_writes()
     }
 
     /// Revokes the grant with this fencing token, regardless of its owner.
@@ -197,7 +196,6 @@ impl<R: Register> RegisterLock<R> {
         self.races_before.store(u64::MAX, Ordering::Relaxed);
         if matches!(attempt, Attempt::Granted(_)) {
             self.traces.record_grant();
-            self.queues.record_holder();
             self.stop_waiting();
         }
         Ok(attempt)
@@ -231,7 +229,6 @@ impl<R: Register> Lock for RegisterLock<R> {
     }
 
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
-        self.queues.record_holder();
         let stall_timeout = || self.queues.renewal_stall_timeout(ttl);
         let renew =
             move |claim: &_, record: &mut Record, time: &_, _| Ok(record.renew(claim, ttl, time));

@@ -54,8 +54,6 @@ pub(crate) struct KeyQueues {
     pub(crate) acquisitions: Queue,
     pub(crate) waiters: Waiters,
     pub(crate) last_write: LastWrite,
-    /// Whether a claim of this provider may have held the key, and so may hand it to another.
-    pub(crate) has_had_holder: AtomicBool,
     /// How many races this provider's acquisitions have lost.
     pub(crate) races_lost: AtomicU64,
     pub(crate) refusals: Refusals,
@@ -107,10 +105,6 @@ impl KeyQueues {
             Priority::Holder | Priority::Revocation => &self.releases,
             Priority::Acquire => &self.acquisitions,
         }
-    }
-
-    pub(crate) fn record_holder(&self) {
-        self.has_had_holder.store(true, Ordering::SeqCst);
     }
 
     pub(crate) fn record_latency(&self, latency: Duration) {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lock_core::backend::{Attempt, Claim, Mode, Release};
 use lock_core::{Backoff, Capability, LockClient, LockProvider as _};
+use lock_memory::{Fault, Faults, Verb};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -70,6 +71,53 @@ async fn waiter_that_was_handed_the_key_releases_it() {
 
     holder.release().await.unwrap();
     waiter.await.unwrap().unwrap().release().await.unwrap();
+}
+
+/// Their final attempts are cut short, but have only read the record, so they need no tombstones.
+#[tokio::test(start_paused = true)]
+async fn waiters_that_time_out_do_not_delay_the_release() {
+    fastrand::seed(1);
+    let server = Server::cheap();
+    let lock = server.queueing_client(50).lock("k");
+    let holder = lock.clone().acquire().await.unwrap();
+    let mut waiters = JoinSet::new();
+    for _ in 0..200 {
+        waiters.spawn(lock.clone().wait_at_most(secs(2)).acquire());
+    }
+    assert!(waiters.join_all().await.iter().all(Result::is_err));
+
+    let began = Instant::now();
+    holder.release().await.unwrap();
+    assert!(began.elapsed() <= ms(500), "{:?}", began.elapsed());
+    assert!(server.state().writes < 10, "{} writes", server.state().writes);
+}
+
+/// The hand-over reaches the provider after the undo of a waiter whose attempts have only read. It
+/// may have timed out before that, or still be awaited.
+///
+/// Covers U1, G5.
+#[tokio::test(start_paused = true)]
+async fn undo_that_overtakes_its_hand_over_leaves_the_key_free() {
+    for (cancelled_after, delay) in [(ms(100), ms(500)), (ms(2_500), secs(5))] {
+        let server = Server::cheap();
+        let faults = Faults::new();
+        // Without a subscription, the waiter takes no place in the store's queue.
+        faults.always(Verb::Subscribe, Fault::unavailable());
+        faults.next(Verb::HandOver, 1, Fault::Late(delay));
+        let locks = LockClient::new(faults.around(server.connect(2).provider.with_queue()));
+        let holder = locks.lock("k").acquire().await.unwrap();
+        let waiter = tokio::spawn(locks.lock("k").retry(Backoff::fixed(secs(60))).acquire());
+        sleep(ms(100)).await;
+
+        faults.always(Verb::TryAcquire, Fault::unavailable());
+        let _releasing = tokio::spawn(holder.release_or_keep());
+        sleep(cancelled_after).await;
+        waiter.abort();
+        sleep(delay).await;
+
+        assert_eq!(faults.count(Verb::HandOver), 1);
+        assert_eq!(locks.inspect("k").await.unwrap().live(), 0, "after {cancelled_after:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
