@@ -6,14 +6,15 @@
 #[path = "client/real_time.rs"]
 mod real_time;
 
-use std::future::ready;
+use std::future::{pending, ready};
+use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use lock_core::LockClient;
 use lock_core::clock::SystemClock;
+use lock_core::{Acquire, LockClient};
 use lock_memory::MemoryProvider;
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
@@ -141,6 +142,50 @@ fn drain_flushes_lines_with_their_fields_despite_a_panic() {
     assert_eq!(count(r#"slow text="a" shown=b number=1 yes=true"#), 1);
     assert_eq!(count("filtered"), 0);
     block_until_renewed(&guard);
+}
+
+/// Describes a lock that is lost at its first renewal, which logs a slow line before that.
+fn doomed_lock() -> Acquire {
+    let fails = || async {
+        tracing::warn!("slow");
+        panic!("the backend fails");
+    };
+    lock(fails).max_renewal_failures(NonZeroU32::MIN)
+}
+
+/// Covers G2.
+#[test]
+fn loss_is_logged_once_before_the_holder_can_exit() {
+    let _turn = begin();
+    runtime().block_on(async {
+        let guard = doomed_lock().acquire().await.unwrap();
+        assert!(guard.lost().await.is_some());
+        assert_eq!(count("lost provider="), 1);
+
+        assert!(doomed_lock().run(|_| pending::<()>()).await.unwrap_err().is_lost());
+        assert_eq!(count("lost provider="), 2);
+
+        drop(guard);
+        client().drain().await;
+        assert_eq!(count("lost provider="), 2);
+    });
+}
+
+/// Covers G2.
+#[test]
+fn stuck_subscriber_does_not_hide_a_loss() {
+    let _turn = begin();
+    let home = runtime();
+    let guard = home.block_on(doomed_lock().no_renewal().acquire()).unwrap();
+
+    let output = OUTPUT.lock();
+    home.block_on(async {
+        guard.auto_renew();
+        assert!(tokio::time::timeout(TIMEOUT, guard.lost()).await.unwrap().is_some());
+    });
+    assert_eq!(count("lost provider="), 0);
+    drop(output);
+    block_until(|| count("lost provider=") == 1);
 }
 
 #[test]

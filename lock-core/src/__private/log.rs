@@ -30,7 +30,7 @@ use crate::mutex::lock;
 const CAPACITY: usize = 4096;
 
 /// How long [`flush`] waits for the subscriber.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The most fields of an event that are kept.
 const MAX_FIELDS: usize = 32;
@@ -52,6 +52,11 @@ static DROPPED: AtomicU64 = AtomicU64::new(0);
 pub(crate) fn relay() -> Option<DefaultGuard> {
     static RELAY: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(Relay));
     (LevelFilter::current() != LevelFilter::OFF).then(|| dispatcher::set_default(&RELAY))
+}
+
+/// Returns whether this thread's events are being relayed.
+pub(crate) fn is_relayed() -> bool {
+    dispatcher::get_default(Dispatch::is::<Relay>)
 }
 
 /// Relays the events of a future.

@@ -196,6 +196,13 @@ impl Lease {
         self.hold.lost_error()
     }
 
+    /// Like [`lost_error`](Self::lost_error), once the work has stopped and the loss is in the log.
+    pub(super) async fn logged_error(&self) -> Error {
+        let error = self.lost_error();
+        Box::pin(self.hold.wait_for_log(Duration::MAX)).await;
+        error
+    }
+
     /// Builds the error returned when the caller cancels the work.
     pub(super) fn cancelled_error(&self) -> Error {
         let error = Error::new(ErrorKind::Cancelled, "the caller cancelled the work");
@@ -297,6 +304,9 @@ impl Lease {
     /// margin](crate::ClientBuilder::stop_margin) *before* it can expire on the backend (guarantee
     /// G2). If the lock has already been lost, it resolves immediately.
     ///
+    /// The loss has been logged by then, so the program may exit at once. If the `tracing` subscriber
+    /// is stuck on another thread, this waits for half of that margin, and a second at most.
+    ///
     /// # Cancel safety
     ///
     /// This method is cancel safe. Later calls return the same result.
@@ -322,6 +332,9 @@ impl Lease {
     pub async fn lost(&self) -> Option<Loss> {
         match self.hold.wait_for_end().await {
             HoldOutcome::Lost(loss) => {
+                // The caller needs the rest of the margin to stop its work.
+                let margin = self.hold.bound.engine.margins.stop(self.hold.ttl());
+                Box::pin(self.hold.wait_for_log(margin / 2)).await;
                 self.hold.record_told();
                 Some(loss)
             }

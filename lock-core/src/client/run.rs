@@ -227,7 +227,7 @@ impl Acquire {
                 run_work(slice::from_ref(&lease), Moment::NEVER, || ready(())).await?;
                 release_after_work(guard).instrument(span).await.map(|()| output)
             }
-            Ok((None, _guard)) => Err(lease.lost_error()),
+            Ok((None, _guard)) => Err(lease.logged_error().await),
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
             Err(Err(_)) => {
                 let error = Error::new(ErrorKind::Cancelled, "the runtime is shutting down");
@@ -271,7 +271,7 @@ impl LockGuard {
     {
         self.hold.stop_if_due();
         if !self.is_held() {
-            return Err(self.lost_error());
+            return Err(self.logged_error().await);
         }
         self.auto_renew();
         let provider = self.hold.bound.engine.provider.info().name();
@@ -304,7 +304,7 @@ where
     };
     let Some(output) = stopped else {
         if !lease.is_held() {
-            return Err(lease.lost_error());
+            return Err(lease.logged_error().await);
         }
         // Await the release, because the process may be about to exit.
         release_after_work(guard).await?;

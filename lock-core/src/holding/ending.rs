@@ -24,6 +24,7 @@
 use std::sync::Arc;
 
 use super::hold::Hold;
+use super::notice::PendingLine;
 use super::release::Releaser;
 use super::renewal::LastRenewal;
 use super::settlement::{NotHeld, ReleaseOutcome, ReleaseRequest};
@@ -178,6 +179,11 @@ impl Hold {
         if state.auto_renewing {
             self.renewal_queues.remove(&self.bound);
         }
+        let is_loss = matches!(outcome, HoldOutcome::Lost(_));
+        if is_loss {
+            let line = PendingLine { since: self.now(), is_queued: false };
+            state.cold.get_or_insert_default().pending_line = Some(line);
+        }
         let cancellation = state.cold.as_ref().and_then(|cold| cold.cancellation.clone());
         drop(state);
         self.changed.notify_waiters();
@@ -186,10 +192,15 @@ impl Hold {
         if !matches!(outcome, HoldOutcome::GivenBack) {
             self.bound.engine.wait_queues.record_release(self.bound.key(), WakeHead::Always);
         }
-        if let (HoldOutcome::Lost(_), Some(cancellation)) = (&outcome, cancellation) {
+        if is_loss && let Some(cancellation) = cancellation {
             self.cancel_for_loss(&cancellation);
         }
+
+        // The holder is told first, because the subscriber can block.
         self.report_end(outcome);
+        if is_loss {
+            self.record_logged();
+        }
     }
 
     /// Removes the hold from the client's counts and reports its end, at most once. A lock released

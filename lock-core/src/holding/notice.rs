@@ -1,13 +1,23 @@
 //! Telling the application that a lock is lost, and remembering that it knows.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use super::hold::Hold;
-use crate::__private::spawn_on;
+use crate::__private::{log, spawn_on};
+use crate::clock::Moment;
 use crate::observe::HoldOutcome;
+
+/// The log line about a loss, until the subscriber has received it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingLine {
+    pub(super) since: Moment,
+    /// It waits for the log's thread. Until then, the thread that ended the hold is writing it.
+    pub(super) is_queued: bool,
+}
 
 impl Hold {
     /// Returns a token that is cancelled when the lock is lost.
@@ -49,6 +59,39 @@ impl Hold {
         // A hold that has not ended has run out of time.
         if matches!(state.over, None | Some(HoldOutcome::Lost(_))) {
             state.cold.get_or_insert_default().was_loss_told = true;
+        }
+    }
+
+    /// Records that this thread has logged the loss.
+    pub(super) fn record_logged(&self) {
+        if let Some(cold) = &mut self.state().cold {
+            let queued = cold.pending_line.filter(|_| log::is_relayed());
+            cold.pending_line = queued.map(|line| PendingLine { is_queued: true, ..line });
+        }
+        self.changed.notify_waiters();
+    }
+
+    /// Waits until the loss is in the log, because the caller may exit as soon as it learns of it.
+    ///
+    /// The subscriber may be stuck, so this gives up once `limit` has passed since the loss.
+    pub(crate) async fn wait_for_log(&self, limit: Duration) {
+        let line = || self.state().cold.as_ref().and_then(|cold| cold.pending_line);
+        let Some(PendingLine { since, .. }) = line() else { return };
+
+        let written = async {
+            self.wait_for(|| line().is_none_or(|line| line.is_queued).then_some(())).await;
+            if line().is_some() {
+                log::flush().await;
+                self.state().cold.get_or_insert_default().pending_line = None;
+            }
+        };
+        let give_up = since.after(limit.min(log::FLUSH_TIMEOUT));
+        if self.now() < give_up {
+            tokio::select! {
+                biased;
+                () = written => {}
+                () = self.bound.engine.clock.sleep_until(give_up) => {}
+            }
         }
     }
 

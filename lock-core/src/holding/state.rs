@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
+use super::notice::PendingLine;
 use super::renewal::{RenewalQueues, RenewalSettings, RenewalState};
 use super::settlement::Settlement;
 use super::tasks::Tasks;
@@ -62,6 +63,7 @@ pub(super) struct ColdState {
     pub(super) tasks: Tasks,
     /// A lease or its cancellation token has told the application that the lock is lost.
     pub(super) was_loss_told: bool,
+    pub(super) pending_line: Option<PendingLine>,
     /// The end of the maximum hold time. Renewals do not extend it.
     pub(super) hold_until: Option<Moment>,
     /// When the grant arrived, if the owner had to wait for it.

@@ -11,8 +11,8 @@
 //!
 //! So that a stuck subscriber cannot cost a lock, what background renewals log reaches the global
 //! subscriber from a separate thread, without spans. Up to 4096 lines wait there, further ones are
-//! dropped and counted in a warning, and [`LockClient::drain`] flushes them. The memory store's
-//! renewals log directly.
+//! dropped and counted in a warning, and [`LockClient::drain`] flushes them. `Lease::lost` and
+//! `run` wait briefly for the line about their loss. The memory store's renewals log directly.
 //!
 //! | metric | source |
 //! |---|---|
