@@ -97,7 +97,11 @@ impl MysqlConfig {
         self
     }
 
-    /// Sets the maximum number of connections, and so of concurrent requests. The default is 10.
+    /// Sets the number of connections that requests share, and so of concurrent requests. The
+    /// default is 10.
+    ///
+    /// Renewals that your runtime cannot send, for example because it is blocked, can open as many
+    /// again.
     #[must_use]
     pub fn connections(mut self, max: usize) -> Self {
         self.connections = max.max(1);

@@ -119,6 +119,10 @@ impl Connections {
         self.dialer.get().map(Dialer::is_encrypted)
     }
 
+    pub(crate) fn has_fallen_back(&self) -> bool {
+        self.dialer.get().is_some_and(Dialer::has_fallen_back)
+    }
+
     pub(crate) fn pool_prefers_socket(&self) -> bool {
         self.pool_prefers_socket.get() == Some(&true)
     }

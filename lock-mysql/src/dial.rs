@@ -29,13 +29,14 @@ impl Dialer {
     /// Creates a dialer for `server`, overriding the driver options that are unsafe for locks.
     pub(crate) fn new(server: &Opts, config: &MysqlConfig) -> Result<Self> {
         config.check_cleartext(server)?;
-        let tls = config.tls.clone();
-        let asks_for_tls = tls.as_ref().is_some_and(|tls| tls.asked.is_some());
-        if asks_for_tls || server.ssl_opts().is_some() {
-            tls::ensure_crypto_provider()?;
+        let mut tls = config.tls.clone();
+        if tls.is_some() || server.ssl_opts().is_some() {
+            match tls::ensure_crypto_provider() {
+                Err(_) if tls.as_ref().is_some_and(|tls| tls.asked.is_none()) => tls = None,
+                outcome => outcome?,
+            }
         }
-        let first = if asks_for_tls { Transport::Tls } else { Transport::Plain };
-        let negotiation = config.negotiates_tls().then(|| Negotiation::new(first));
+        let negotiation = tls.as_ref().is_some_and(Tls::is_optional).then(Negotiation::default);
 
         let mut credentials = Credentials::default();
         credentials.user = server.user().map(str::to_owned);
@@ -69,11 +70,13 @@ impl Dialer {
 
     /// Returns whether new connections are encrypted.
     pub(crate) fn is_encrypted(&self) -> bool {
-        match &self.negotiation {
-            Some(negotiation) => negotiation.transport() == Transport::Tls,
-            None if self.server.socket().is_some() => false,
-            None => self.tls.is_some() || self.server.ssl_opts().is_some(),
-        }
+        let wants_tls = self.tls.is_some() || self.server.ssl_opts().is_some();
+        wants_tls && self.server.socket().is_none() && !self.has_fallen_back()
+    }
+
+    /// Returns whether new connections use plain text because TLS has not worked.
+    pub(crate) fn has_fallen_back(&self) -> bool {
+        self.negotiation.as_ref().map(Negotiation::transport) == Some(Transport::Plain)
     }
 
     /// Records that the application's pool has logged in, so that a later rejection counts as a

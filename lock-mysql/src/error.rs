@@ -17,12 +17,11 @@ const HUNG_UP: &str = "the connection was closed during the handshake; check tha
     MySQL's, that any proxy in between can reach the server, and whether TLS is required \
     (`sslmode=require`)";
 
-const LONG_PASSWORD: &str = "the driver cannot perform this login; a password longer than 214 \
-    bytes requires TLS (`sslmode=require`) or a `socket`";
+pub(crate) const DISABLE_TLS: &str = "add `sslmode=disable`, or each new client aborts a \
+    handshake, and `max_connect_errors` of those in a row block this host";
 
 const NO_SUCH_TABLE: u16 = 1146;
 const READ_ONLY: u16 = 1290;
-const TLS_REQUIRED: u16 = 3159;
 
 fn code(error: &mysql_async::Error) -> Option<u16> {
     match error {
@@ -65,11 +64,16 @@ fn cause(error: &Error) -> Option<&mysql_async::Error> {
     std::error::Error::source(error)?.downcast_ref()
 }
 
+/// Returns `true` if the server's greeting offers no TLS.
+pub(crate) fn lacks_tls(error: &Error) -> bool {
+    matches!(cause(error), Some(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer)))
+}
+
 /// Returns `true` if the server offers no TLS, or one side has rejected the handshake. No password
 /// has been sent.
 pub(crate) fn is_tls_unusable(error: &Error) -> bool {
     match cause(error) {
-        Some(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer)) => true,
+        _ if lacks_tls(error) => true,
         #[cfg(feature = "tls-no-provider")]
         Some(mysql_async::Error::Io(mysql_async::IoError::Tls(_))) => true,
         // rustls reports all its errors as invalid data.
@@ -98,9 +102,22 @@ fn has_hung_up(error: &mysql_async::Error) -> bool {
     matches!(io_kind(error), Some(BrokenPipe | ConnectionReset | UnexpectedEof))
 }
 
-/// Returns `true` if a login has failed only because it was not encrypted.
-pub(crate) fn needs_tls(error: &Error) -> bool {
-    cause(error).and_then(code) == Some(TLS_REQUIRED) || error.to_string().contains(LONG_PASSWORD)
+/// Returns `true` if a login was refused, as opposed to the server being unreachable or full.
+pub(crate) fn is_refused_login(error: &Error) -> bool {
+    // Vitess demands TLS with the code for an unknown error.
+    error.is_denied() || error.is_misconfigured() || cause(error).and_then(code) == Some(1105)
+}
+
+/// Extends the error of a login that a server without TLS has refused.
+pub(crate) fn suggest_disabling_tls(error: &Error) -> Error {
+    let message = format!("{error}; also, the server has no TLS, so {DISABLE_TLS}");
+    let extended = Error::new(error.kind(), message).with_effect(error.effect());
+    match cause(error) {
+        Some(mysql_async::Error::Server(server)) => {
+            extended.with_source(mysql_async::Error::Server(server.clone()))
+        }
+        _ => extended,
+    }
 }
 
 /// Returns `true` if the password is wrong, or the login lacks the TLS that its account requires.
@@ -204,7 +221,9 @@ pub(crate) fn login_panicked(panic: &(dyn Any + Send)) -> Error {
     if text.is_some_and(|text| text.contains("CryptoProvider")) {
         return no_crypto_provider();
     }
-    Error::misconfigured(LONG_PASSWORD).with_effect(Effect::NotApplied)
+    let message = "the driver cannot perform this login; a password longer than 214 bytes \
+                   requires TLS (`sslmode=require`) or a `socket`";
+    Error::misconfigured(message).with_effect(Effect::NotApplied)
 }
 
 /// Classifies a failed login. MariaDB and MySQL give some of these codes other meanings elsewhere.
@@ -244,7 +263,7 @@ fn classify_login(error: &mysql_async::Error) -> Option<Error> {
             }
             1129 => denied(
                 "this host is blocked after too many failed connections; run `mysqladmin \
-                 flush-hosts`",
+                 flush-hosts`, and add `sslmode=disable` if the server has no TLS",
             ),
             _ => None,
         },
@@ -289,10 +308,10 @@ fn classify(error: &ServerError) -> Option<(ErrorKind, &'static str)> {
     Some(match error.code {
         1045 | 1698 => (
             Denied,
-            "the server rejected the login; check the user name and password, or add \
-             `sslmode=prefer` to the URL if the account or the server requires TLS",
+            "the server rejected the login; check the user name and password, and whether the \
+             account or the server requires TLS",
         ),
-        TLS_REQUIRED => (Misconfigured, "the server requires TLS; add `sslmode=require`"),
+        3159 => (Misconfigured, "the server requires TLS; add `sslmode=require`"),
         1044 => (
             Denied,
             "the database does not exist, or the user has no access to it; check its name, and run \

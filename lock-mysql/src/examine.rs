@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use lock_core::Result;
 use lock_core::backend::{Examine, Finding};
 
+use crate::error::DISABLE_TLS;
 use crate::register::Table;
 use crate::schema::TABLES;
 use crate::statement::Statement;
@@ -46,6 +47,9 @@ impl Examine for Table {
 
         let mut findings = facts.findings();
         findings.extend(self.connections.is_encrypted().map(Finding::encryption));
+        if self.connections.has_fallen_back() {
+            findings.push(Finding::fine(format!("the server has no usable TLS; {DISABLE_TLS}")));
+        }
         if self.connections.pool_prefers_socket() {
             findings.push(Finding::problem(
                 "the pool has `prefer_socket` on and uses a local socket",

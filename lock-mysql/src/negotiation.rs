@@ -1,25 +1,25 @@
 //! Decides whether a connection uses TLS, when the URL leaves that to the server.
 //!
-//! The driver has to choose before it has seen the server's greeting, and hangs up if that offers
-//! no TLS. A server blocks a host after `max_connect_errors` such handshakes without a login in
-//! between. So by default, TLS is tried only once a session in plain text has found it available.
+//! A provider starts with TLS. The driver has to choose before it has seen the server's greeting,
+//! and hangs up if that offers no TLS. A server blocks a host after `max_connect_errors` such
+//! handshakes without a login in between. So after a fallback, a provider logs in without TLS and
+//! asks the server before it tries again.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use lock_core::__private::locked;
-use lock_core::__transport::NOTICE_CLOSURE;
 use lock_core::{Error, Result};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::error::{
-    is_access_denied, is_full, is_hang_up, is_network_failure, is_tls_unusable, needs_tls,
+    is_access_denied, is_full, is_hang_up, is_network_failure, is_refused_login, is_tls_unusable,
+    lacks_tls, suggest_disabling_tls,
 };
 use crate::session::Session;
-use crate::tls::ensure_crypto_provider;
 
-/// The most attempts for one connection: the question, two handshakes, and the fallback.
-pub(crate) const MAX_ATTEMPTS: u32 = 4;
+/// The most attempts for a provider's first connection: two handshakes, and the fallback.
+pub(crate) const MAX_ATTEMPTS: u32 = 3;
 
 /// How long to leave a server's TLS alone after it has failed. The server logs each failure.
 const RETRY_TLS_AFTER: Duration = Duration::from_secs(60);
@@ -27,11 +27,12 @@ const RETRY_TLS_AFTER: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(crate) enum Transport {
     #[default]
-    Plain,
     Tls,
+    Plain,
 }
 
 /// What a provider has learned about its server's TLS.
+#[derive(Default)]
 pub(crate) struct Negotiation {
     state: Mutex<State>,
     /// Held while TLS is tried after a refusal, so that concurrent refusals share one handshake.
@@ -42,18 +43,15 @@ pub(crate) struct Negotiation {
 struct State {
     /// What the next connection begins with.
     first: Transport,
-    has_logged_in: bool,
     has_tls_worked: bool,
     /// When TLS last failed, unless the server has since said that it has none.
     tls_failed_at: Option<Instant>,
     has_tls_failed_since_login: bool,
+    /// Whether the last fallback was because the server offered no TLS at all.
+    lacks_tls: bool,
 }
 
 impl Negotiation {
-    pub(crate) fn new(first: Transport) -> Self {
-        Self { state: Mutex::new(State { first, ..State::default() }), retrying: ().into() }
-    }
-
     /// Returns what new connections use.
     pub(crate) fn transport(&self) -> Transport {
         self.state().first
@@ -64,20 +62,29 @@ impl Negotiation {
     where
         F: Future<Output = Result<Session>>,
     {
-        let session = match self.transport() {
-            Transport::Tls => self.prefer_tls(attempt).await?,
+        let opened = match self.transport() {
+            Transport::Tls => self.prefer_tls(attempt).await,
             Transport::Plain => match attempt(Transport::Plain).await {
                 Ok(session) if self.should_upgrade(&session) => {
                     session.close();
-                    self.prefer_tls(|transport| once_closed(&attempt, transport)).await?
+                    // If the server still counts that session and is full, the next try skips it.
+                    self.state().first = Transport::Tls;
+                    self.prefer_tls(attempt).await
                 }
-                Ok(session) => session,
-                Err(error) => self.retry_with_tls(&error, attempt).await.unwrap_or(Err(error))?,
+                Ok(session) => Ok(session),
+                Err(error) => self.retry_with_tls(&error, attempt).await.unwrap_or(Err(error)),
             },
         };
 
         let mut state = self.state();
-        state.has_logged_in = true;
+        let has_no_tls = state.first == Transport::Plain && state.lacks_tls;
+        let session = match opened {
+            Err(error) if has_no_tls && (is_refused_login(&error) || is_full(&error)) => {
+                return Err(suggest_disabling_tls(&error));
+            }
+            opened => opened?,
+        };
+
         state.has_tls_failed_since_login = false;
         if session.offers_tls == Some(false) {
             state.tls_failed_at = None;
@@ -90,7 +97,6 @@ impl Negotiation {
     fn should_upgrade(&self, session: &Session) -> bool {
         session.offers_tls != Some(false)
             && self.state().tls_failed_at.is_none_or(|time| time.elapsed() >= RETRY_TLS_AFTER)
-            && ensure_crypto_provider().is_ok()
     }
 
     async fn prefer_tls<F>(&self, attempt: impl Fn(Transport) -> F) -> Result<Session>
@@ -117,11 +123,8 @@ impl Negotiation {
             self.state().has_tls_failed_since_login = false;
         }
 
-        // An account that requires TLS is refused like a wrong password, which is the likelier
-        // cause for a provider that has never logged in.
-        let may_help = needs_tls(error) || is_access_denied(error) && self.state().has_logged_in;
-        let _retrying = may_help.then(|| self.retrying.try_lock())?.ok()?;
-        if self.state().has_tls_failed_since_login || ensure_crypto_provider().is_err() {
+        let _retrying = is_refused_login(error).then(|| self.retrying.try_lock())?.ok()?;
+        if self.state().has_tls_failed_since_login {
             return None;
         }
         self.try_tls(attempt).await
@@ -161,6 +164,7 @@ impl Negotiation {
         state.first = Transport::Plain;
         state.tls_failed_at = Some(Instant::now());
         state.has_tls_failed_since_login = true;
+        state.lacks_tls = lacks_tls(error);
         drop(state);
 
         if was_encrypted {
@@ -173,18 +177,4 @@ impl Negotiation {
     fn state(&self) -> MutexGuard<'_, State> {
         locked(&self.state)
     }
-}
-
-/// Opens a connection in place of one that was just closed, and that the server may still count.
-async fn once_closed<F>(attempt: impl Fn(Transport) -> F, transport: Transport) -> Result<Session>
-where
-    F: Future<Output = Result<Session>>,
-{
-    for factor in [1, 4, 16] {
-        match attempt(transport).await {
-            Err(error) if is_full(&error) => sleep(NOTICE_CLOSURE * factor).await,
-            opened => return opened,
-        }
-    }
-    attempt(transport).await
 }

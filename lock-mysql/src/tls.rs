@@ -10,8 +10,7 @@ use mysql_async::Opts;
 #[derive(Clone)]
 pub(crate) struct Tls {
     pub(crate) files: TlsFiles,
-    /// The mode in the URL. The default is like `prefer`, but begins in plain text, and needs no
-    /// crypto provider.
+    /// The mode in the URL. The default is like `prefer`, but needs no crypto provider.
     pub(crate) asked: Option<TlsMode>,
 }
 

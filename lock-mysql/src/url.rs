@@ -46,7 +46,7 @@ impl MysqlConfig {
     /// | `connections` | `10` | see [`connections`](Self::connections) |
     /// | `connect_timeout` | `5s` | see [`connect_timeout`](Self::connect_timeout) |
     /// | `socket` | none | the path of a Unix socket, instead of a host |
-    /// | `sslmode` | TLS if the server has it, with the `tls` feature | `prefer` also encrypts the first login, `require` insists and verifies the certificate, and `disable` uses plain text |
+    /// | `sslmode` | `prefer`, with the `tls` feature | `prefer` encrypts if it can, `require` insists and verifies the certificate, and `disable` uses plain text |
     /// | `ca` | the system's and Mozilla's roots | a PEM file with the root certificates to trust |
     /// | `cert` and `key` | none | PEM files with a client certificate and its key |
     /// | `cleartext_password` | `off` | see [`cleartext_password`](Self::cleartext_password) |

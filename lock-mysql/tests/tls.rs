@@ -69,25 +69,27 @@ async fn reports_encryption(url: &str) -> bool {
     finding.what == "the connection is encrypted"
 }
 
-#[tokio::test]
-async fn tls_is_used_by_default() {
-    let server = Server::tls(Tls::ANY.presenting("nameless"));
-    // MariaDB reports a login without TLS like a wrong password.
-    let options = if server.is_mariadb() { "&sslmode=prefer" } else { "" };
-    assert!(reports_encryption(&url(&server, options)).await);
-
-    server.run("SET GLOBAL require_secure_transport = OFF");
-    assert!(reports_encryption(&url(&server, "")).await);
+async fn suggests_disabling_tls(url: &str) -> bool {
+    let findings = client(url).await.examine().await.unwrap();
+    findings.iter().any(|finding| finding.what.contains("add `sslmode=disable`"))
 }
 
 #[tokio::test]
-async fn only_a_server_with_unusable_tls_gets_an_aborted_connection() {
+async fn tls_is_used_by_default() {
+    // This server accepts nothing else.
+    let server = Server::tls(Tls::ANY.presenting("nameless"));
+    assert!(reports_encryption(&url(&server, "")).await);
+    assert!(!suggests_disabling_tls(&url(&server, "")).await);
+}
+
+#[tokio::test]
+async fn server_without_usable_tls_gets_one_aborted_connection() {
     let [cert, key] = ["old.crt", "old.key"].map(certificate);
     let version_1 =
         [format!("--ssl-cert={}", cert.display()), format!("--ssl-key={}", key.display())];
     let mut server = Server::start();
     let without_tls = if server.is_mariadb() { "--skip-ssl" } else { "--tls-version=" };
-    for (arguments, expected) in [(&[without_tls][..], 0), (&[&*version_1[0], &version_1[1]], 1)] {
+    for arguments in [&[without_tls][..], &[&*version_1[0], &version_1[1]]] {
         server = server.restart_with(arguments);
         let aborted = || {
             let row = server.run("SHOW GLOBAL STATUS LIKE 'Aborted_connects'");
@@ -104,8 +106,10 @@ async fn only_a_server_with_unusable_tls_gets_an_aborted_connection() {
             }
             locks.lock("k").acquire().await.unwrap().release().await.unwrap();
         }
-        assert_eq!(aborted() - before, expected, "{arguments:?}");
+        assert_eq!(aborted() - before, 1, "{arguments:?}");
         assert!(!reports_encryption(&url(&server, "")).await);
+        assert!(suggests_disabling_tls(&url(&server, "")).await);
+        assert!(!suggests_disabling_tls(&url(&server, "&sslmode=disable")).await);
 
         let registry = ProviderRegistry::new().register(lock_mysql::factory()).unwrap();
         let named = url(&server, &format!("&sslmode=prefer&ca={}", ca().display()));

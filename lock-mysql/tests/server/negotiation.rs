@@ -13,7 +13,6 @@ use lock_mysql::{MysqlConfig, MysqlProvider, SCHEMA};
 use self::Opening::{Aborted, Cut, Encrypted, Plain};
 use crate::connecting::{server_with_optional_tls, server_without_tls};
 use crate::rotation::{create_user, set_password};
-use crate::sessions::status;
 use crate::support::{Connect as _, claim, grant, provider};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -33,7 +32,6 @@ enum Opening {
 struct Seen {
     openings: Vec<Opening>,
     reported: usize,
-    plain_text: Vec<u8>,
     handshakes_to_cut: usize,
 }
 
@@ -65,7 +63,6 @@ impl Relay {
                         seen.openings[index] = Encrypted;
                     }
                     (Direction::Request, Aborted, [_, _, _, 1, ..]) => seen.openings[index] = Plain,
-                    (Direction::Request, Plain, _) => seen.plain_text.extend(bytes),
                     (Direction::Response, Encrypted, _) if seen.handshakes_to_cut > 0 => {
                         seen.handshakes_to_cut -= 1;
                         seen.openings[index] = Cut;
@@ -125,89 +122,77 @@ async fn skip(time: Duration) {
 }
 
 #[tokio::test]
-async fn no_handshake_is_aborted_on_a_server_without_tls() {
-    let server = server_without_tls();
+async fn no_login_precedes_tls() {
+    let server = server_with_optional_tls();
     let relay = Relay::to(&server).await;
-    let aborted = status(&server, "Aborted_connects");
     let store = relay.connect("app:s3cret", "").await.unwrap();
-    assert_eq!(status(&server, "Aborted_connects"), aborted);
+    grant(&store, "encrypted").await;
+    relay.reconnect(&store).await;
 
     let error = relay.connect("app:stale", "").await.unwrap_err();
-    assert!(error.is_denied(), "{error}");
-    server.run("CREATE USER single WITH MAX_USER_CONNECTIONS 1; GRANT ALL ON app.* TO single");
-    let _only = relay.connect("single", "").await.unwrap();
-    let error = relay.connect("single", "").await.unwrap_err();
-    assert!(error.to_string().contains("too many connections"), "{error}");
-    relay.reconnect(&store).await;
-    assert_eq!(relay.new_openings(), [Plain]);
-}
-
-#[tokio::test]
-async fn first_connection_only_asks_whether_the_server_has_tls() {
-    let server = server_with_optional_tls();
-    create_user(&server, "asking");
-    server.run("ALTER USER asking WITH MAX_USER_CONNECTIONS 1");
-    let relay = Relay::to(&server).await;
-    let store = relay.connect("asking:first", "").await.unwrap();
-    grant(&store, "asking").await;
-    assert_eq!(relay.new_openings(), [Plain, Encrypted]);
-    relay.reconnect(&store).await;
+    assert!(error.is_denied() && !error.to_string().contains("`sslmode=disable`"), "{error}");
     assert_eq!(relay.new_openings(), [Encrypted]);
-
-    let sent = String::from_utf8_lossy(&relay.seen.lock().unwrap().plain_text).into_owned();
-    assert!(!sent.contains("lock_records") && !sent.contains("first"), "{sent}");
 }
 
 #[tokio::test]
-async fn user_with_one_connection_waits_until_the_first_has_closed() {
-    let server = server_with_optional_tls();
-    create_user(&server, "lingering");
-    server.run("ALTER USER lingering WITH MAX_USER_CONNECTIONS 1");
-
-    // Delays the end of the first session.
-    let proxy = Proxy::with_filter(Some(server.port), |connection| {
-        move |direction, bytes: &[u8]| {
-            if direction == Direction::Request && bytes.windows(8).any(|part| part == b"have_ssl") {
-                connection.delay(Duration::from_millis(100));
-            }
-            Action::Forward
-        }
-    });
-    let relay = Relay::to(&server).await;
-    relay.proxy.redirect(proxy.port);
-    relay.connect("lingering:first", "").await.unwrap();
-}
-
-#[tokio::test]
-async fn account_that_requires_tls_is_told_what_to_add() {
+async fn account_that_requires_tls_needs_no_option() {
     let server = server_with_optional_tls();
     create_user(&server, "strict");
     server.run("ALTER USER strict REQUIRE SSL");
-    let relay = Relay::to(&server).await;
-    let error = relay.connect("strict:first", "").await.unwrap_err();
-    assert!(error.is_denied() && error.to_string().contains("`sslmode=prefer`"), "{error}");
-    relay.connect("strict:first", "sslmode=prefer").await.unwrap();
-    assert_eq!(relay.new_openings(), [Plain, Encrypted]);
+    Relay::to(&server).await.connect("strict:first", "").await.unwrap();
 }
 
-/// MariaDB 10.11 never sends this error, so a proxy does.
 #[tokio::test]
-async fn tls_is_used_at_once_if_the_server_demands_it() {
-    let server = server_with_optional_tls();
-    let proxy = Proxy::with_filter(Some(server.port), |_| {
-        let mut is_first = true;
-        move |direction, bytes: &[u8]| {
-            if direction == Direction::Request && std::mem::take(&mut is_first) && bytes[0] != 32 {
-                let code = 3159_u16.to_le_bytes();
-                return Action::Reject([b"\x0b\0\0\x02\xff", &code[..], b"#HY000no"].concat());
-            }
-            Action::Forward
-        }
-    });
+async fn server_without_tls_sees_one_aborted_handshake_from_each_provider() {
+    let server = server_without_tls();
     let relay = Relay::to(&server).await;
-    relay.proxy.redirect(proxy.port);
-    relay.reconnect(&relay.connect("app:s3cret", "").await.unwrap()).await;
-    assert_eq!(relay.new_openings(), [Plain, Encrypted]);
+    let store = relay.connect("app:s3cret", "").await.unwrap();
+    assert_eq!(relay.new_openings(), [Aborted, Plain]);
+
+    skip(Duration::from_secs(60)).await;
+    relay.reconnect(&store).await;
+    assert_eq!(relay.new_openings(), [Plain]);
+
+    let error = relay.connect("app:stale", "").await.unwrap_err();
+    let advice = "the server has no TLS, so add `sslmode=disable`";
+    assert!(error.is_denied() && error.to_string().contains(advice), "{error}");
+    assert_eq!(relay.new_openings(), [Aborted, Plain]);
+
+    server.run("CREATE USER single WITH MAX_USER_CONNECTIONS 1; GRANT ALL ON app.* TO single");
+    let _only = relay.connect("single", "").await.unwrap();
+    let error = relay.connect("single", "").await.unwrap_err().to_string();
+    assert!(error.contains("too many connections") && error.contains(advice), "{error}");
+    assert_eq!(relay.new_openings(), [Aborted, Plain, Aborted, Plain]);
+
+    let error = relay.connect("app:stale", "sslmode=disable").await.unwrap_err();
+    assert!(error.is_denied() && !error.to_string().contains(advice), "{error}");
+    assert_eq!(relay.new_openings(), [Plain]);
+}
+
+/// MariaDB 10.11 sends neither MySQL's error nor that of Vitess, so a proxy does.
+#[tokio::test]
+async fn fallback_ends_when_the_server_demands_tls() {
+    let server = server_with_optional_tls();
+    for code in [3159_u16, 1105] {
+        let relay = Relay::to(&server).await;
+        relay.cut_handshakes(2);
+        let store = relay.connect("app:s3cret", "").await.unwrap();
+        assert_eq!(relay.new_openings(), [Cut, Cut, Plain]);
+
+        let refusal = [b"\x0b\0\0\x02\xff", &code.to_le_bytes()[..], b"#HY000no"].concat();
+        let proxy = Proxy::with_filter(Some(server.port), move |_| {
+            let mut refusal = Some(refusal.clone());
+            move |direction, bytes: &[u8]| match refusal
+                .take_if(|_| direction == Direction::Request)
+            {
+                Some(refusal) if bytes[0] != 32 => Action::Reject(refusal),
+                _ => Action::Forward,
+            }
+        });
+        relay.proxy.redirect(proxy.port);
+        relay.reconnect(&store).await;
+        assert_eq!(relay.new_openings(), [Plain, Encrypted], "{code}");
+    }
 }
 
 #[tokio::test]
@@ -215,7 +200,7 @@ async fn cut_handshake_is_no_reason_to_fall_back() {
     let server = server_with_optional_tls();
     let relay = Relay::to(&server).await;
     relay.cut_handshakes(1);
-    let store = relay.connect("app:s3cret", "sslmode=prefer").await.unwrap();
+    let store = relay.connect("app:s3cret", "").await.unwrap();
     assert_eq!(relay.new_openings(), [Cut, Encrypted]);
 
     relay.cut_handshakes(3);
@@ -229,8 +214,33 @@ async fn tls_is_tried_again_a_minute_after_a_fallback() {
     let relay = Relay::to(&server).await;
     relay.cut_handshakes(2);
     let store = relay.connect("app:s3cret", "").await.unwrap();
-    assert_eq!(relay.new_openings(), [Plain, Cut, Cut, Plain]);
+    assert_eq!(relay.new_openings(), [Cut, Cut, Plain]);
 
+    skip(Duration::from_secs(60)).await;
+    relay.reconnect(&store).await;
+    assert_eq!(relay.new_openings(), [Plain, Encrypted]);
+}
+
+#[tokio::test]
+async fn user_with_one_connection_returns_to_tls() {
+    let server = server_with_optional_tls();
+    create_user(&server, "lingering");
+    server.run("ALTER USER lingering WITH MAX_USER_CONNECTIONS 1");
+    let relay = Relay::to(&server).await;
+    relay.cut_handshakes(2);
+    let store = relay.connect("lingering:first", "").await.unwrap();
+    assert_eq!(relay.new_openings(), [Cut, Cut, Plain]);
+
+    // Delays the end of each session in plain text.
+    let proxy = Proxy::with_filter(Some(server.port), |connection| {
+        move |direction, bytes: &[u8]| {
+            if direction == Direction::Request && bytes.windows(8).any(|part| part == b"have_ssl") {
+                connection.delay(Duration::from_millis(100));
+            }
+            Action::Forward
+        }
+    });
+    relay.proxy.redirect(proxy.port);
     skip(Duration::from_secs(60)).await;
     relay.reconnect(&store).await;
     assert_eq!(relay.new_openings(), [Plain, Encrypted]);
@@ -246,7 +256,7 @@ async fn client_follows_a_server_that_gains_and_loses_tls() {
 
     let relay = Relay::to(&plain).await;
     let store = relay.connect("app:s3cret", "").await.unwrap();
-    assert_eq!(relay.new_openings(), [Plain]);
+    assert_eq!(relay.new_openings(), [Aborted, Plain]);
     for (server, expected) in [
         (&requiring, [Plain, Encrypted]),
         (&plain, [Aborted, Plain]),
@@ -264,6 +274,7 @@ async fn tls_is_tried_once_in_a_series_of_refusals() {
     create_user(&server, "rotating");
     let relay = Relay::to(&server).await;
     let store = relay.connect("rotating:first", "").await.unwrap();
+    assert_eq!(relay.new_openings(), [Aborted, Plain]);
 
     for _ in 0..2 {
         set_password(&server, "rotating", "second");
@@ -281,7 +292,7 @@ async fn each_attempt_gets_the_whole_timeout() {
     let server = server_with_optional_tls();
     let relay = Relay::to(&server).await;
 
-    // Each of the four greetings takes two thirds of the timeout.
+    // Each of the three greetings takes two thirds of the timeout.
     let (greetings, mut greeted) = tokio::sync::mpsc::unbounded_channel();
     let (resume, resumed) = std::sync::mpsc::channel();
     let proxy = Proxy::with_filter(Some(server.port), move |_| {
@@ -302,5 +313,5 @@ async fn each_attempt_gets_the_whole_timeout() {
         connected = relay.connect("app:s3cret", "") => connected.unwrap(),
         () = delay_greetings => unreachable!(),
     };
-    assert_eq!(relay.new_openings(), [Plain, Cut, Cut, Plain]);
+    assert_eq!(relay.new_openings(), [Cut, Cut, Plain]);
 }
