@@ -217,8 +217,8 @@ impl EtcdLock {
         Ok(Ok(Token::Base(base).grant(response.header.revision).with_seat(seat)))
     }
 
-    /// Returns a lease that was granted during this attempt, so that no leader, past or present, can
-    /// have a deadline for it that is earlier than one TTL after the attempt began.
+    /// Returns a lease that was granted during this attempt, so that no leader, past or present,
+    /// can have a deadline for it that is earlier than one TTL after the attempt began.
     async fn lease(&self, spare: &mut Spare) -> Result<Lease> {
         match spare.lease.take() {
             Some(lease) => Ok(lease),
@@ -244,7 +244,8 @@ impl EtcdLock {
         Record::new(&self.claim, mode, Some(Hold { seat, ..new_hold(lease, token) }))
     }
 
-    /// Returns the conditions that the claim's key is as in `line`, and that it has not been undone.
+    /// Returns the conditions that the claim's key is as in `line`, and that it has not been
+    /// undone.
     pub(super) fn is_unchanged(&self, line: &Line, position: Option<usize>) -> [Compare; 2] {
         let own_revision = position.map_or(0, |index| line.entries[index].modified);
         [self.store.keys.tombstone(&self.key).is_absent(), self.key.was_written_at(own_revision)]

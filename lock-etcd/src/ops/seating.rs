@@ -1,12 +1,13 @@
 //! Gives seats to a provider's permits, with one transaction at a time for each lock.
 //!
 //! A seat is chosen from a view of the lock, so the write must fail if anyone has taken a seat
-//! since. Of several concurrent writes, only one could succeed. Attempts therefore pass their leases
-//! to a task, which seats all of them together, and repeats the write if another client was faster.
+//! since. Of several concurrent writes, only one could succeed. Attempts therefore pass their
+//! leases to a task, which seats all of them together, and repeats the write if another client was
+//! faster.
 //!
 //! A transaction has one revision, and so only one fencing token, which goes to its first permit.
-//! The others are written [without one](Token::PENDING). Each of their attempts then rewrites its own
-//! key to get a token, which conflicts with nothing.
+//! The others are written [without one](Token::PENDING). Each of their attempts then rewrites its
+//! own key to get a token, which conflicts with nothing.
 //!
 //! The task does not carry its view over from a successful write to the next. That leaves a round
 //! trip between them, in which a client that has lost the race can win it.
@@ -191,7 +192,8 @@ async fn seat(mut members: Vec<Member>) -> Vec<Member> {
     }
 }
 
-/// Returns the conditions under which no claim has arrived or left the queue for a seat since `line`.
+/// Returns the conditions under which no claim has arrived or left the queue for a seat since
+/// `line`.
 ///
 /// A holder that rewrites its key, for a token or a new lease, keeps its seat.
 fn no_seat_was_taken(span: &Span, line: &Line) -> Vec<Compare> {
