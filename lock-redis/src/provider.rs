@@ -421,6 +421,7 @@ fn info() -> ProviderInfo {
         .with_server_clock(true)
         .with_shared_locks(true)
         .with_semaphores(true)
+        .with_concurrent_permits()
 }
 
 impl fmt::Debug for RedisProvider {

@@ -210,6 +210,7 @@ pub fn describe(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabiliti
         .with_semaphores(true)
         .with_hand_overs_for_tickets_only(true)
         .with_max_holders(limits.holders());
+    let info = if limits.has_cheap_requests() { info.with_shared_writes() } else { info };
     let traits = [Capability::FencingFloor, Capability::Inspect, Capability::Revoke];
     (info, traits.into_iter().collect())
 }
@@ -217,8 +218,7 @@ pub fn describe(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabiliti
 /// Adds the queue to what [`describe`] has returned, and lists the capabilities that come with it.
 pub(crate) fn describe_queue(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabilities) {
     let hands_over = limits.has_cheap_requests();
-    let info = info.with_lasting_places().without_permit_hand_overs();
-    let info = info.with_hand_overs_for_tickets_only(!hands_over);
+    let info = info.with_lasting_places().with_hand_overs_for_tickets_only(!hands_over);
     let hand_over = hands_over.then_some(Capability::HandOver);
     (info, [Capability::Hints, Capability::Queue].into_iter().chain(hand_over).collect())
 }

@@ -14,7 +14,7 @@ use crate::shrink::shrink;
 const CONTEXT: usize = 80;
 
 /// The faults and rare paths that a campaign of any size should reach.
-const EXPECTED: [&str; 47] = [
+const EXPECTED: [&str; 48] = [
     "aimed fault",
     "attempt stopped by a tombstone",
     "backend panic",
@@ -53,6 +53,7 @@ const EXPECTED: [&str; 47] = [
     "run with an operator who races a replica",
     "run with attempts that share a write",
     "run with holders that share a write",
+    "run with permits that enter together",
     "set of permits",
     "skipped batch member",
     "slow response",

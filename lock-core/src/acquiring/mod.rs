@@ -5,7 +5,8 @@
 //! and `owner.rs` cleans up after requests whose outcome is unknown.
 //!
 //! Each client has one local wait queue per key, and normally only its head polls the store. If the
-//! head's future is no longer being polled, another waiter takes over.
+//! head's future is no longer being polled, another waiter takes over. Readers enter together, and
+//! so do permits while the store keeps granting them.
 //!
 //! If the next waiter is in the same client as the holder, a *hand-over* releases the key and
 //! grants it to that waiter in one request. If the response is lost, the waiter simply makes an

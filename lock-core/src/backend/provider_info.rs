@@ -40,7 +40,8 @@ pub struct ProviderInfo {
     process_local: bool,
     resending: bool,
     tickets_only: bool,
-    pub(crate) hands_over_permits: bool,
+    pub(crate) has_concurrent_permits: bool,
+    pub(crate) has_shared_writes: bool,
     pub(crate) has_lasting_places: bool,
     ttls: RangeInclusive<Ttl>,
     ttl_granularity: Duration,
@@ -69,7 +70,8 @@ impl ProviderInfo {
             process_local: false,
             resending: false,
             tickets_only: false,
-            hands_over_permits: true,
+            has_concurrent_permits: false,
+            has_shared_writes: false,
             has_lasting_places: false,
             ttls: Ttl::MIN..=Ttl::MAX,
             ttl_granularity: Duration::ZERO,
@@ -258,15 +260,25 @@ impl ProviderInfo {
         self.tickets_only
     }
 
-    /// Makes a release hand only an exclusive lock to a local waiter, and not a permit.
-    ///
-    /// MySQL and SQLite need this. A permit's hand-over often crosses the waiter's own attempt,
-    /// which then takes a tombstone, and tombstones would fill the key's record.
+    /// Declares that concurrent attempts for the permits of one key do not race each other, so that
+    /// a client may ask for several at once.
     #[doc(hidden)]
     #[must_use]
-    pub fn without_permit_hand_overs(mut self) -> Self {
-        self.hands_over_permits = false;
+    pub fn with_concurrent_permits(mut self) -> Self {
+        self.has_concurrent_permits = true;
         self
+    }
+
+    /// Declares that the concurrent attempts of a key's readers and permits share one write, and
+    /// so do their releases, as on MySQL and SQLite.
+    ///
+    /// They then share a slot of the [request limit](Self::with_max_requests) too. A permit is
+    /// released instead of being handed over, since that would be a write of its own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_shared_writes(mut self) -> Self {
+        self.has_shared_writes = true;
+        self.with_concurrent_permits()
     }
 
     /// Declares that a waiter's place in the queue outlasts its process, so that a wait that gives

@@ -8,8 +8,9 @@ use tokio::runtime::Handle;
 use super::own::PendingRelease;
 use super::{Engine, Undo};
 use crate::__private::spawn_on;
-use crate::backend::{Claim, Lock};
+use crate::backend::{Claim, Lock, Mode};
 use crate::error::{Error, Operation};
+use crate::limiter::{Demand, Priority};
 use crate::observe::{Event, EventKind, Subject};
 use crate::value::{LockKey, OwnerFingerprint};
 
@@ -43,6 +44,14 @@ impl Bound {
 
     pub(crate) fn key(&self) -> &LockKey {
         self.claim.key()
+    }
+
+    /// Describes an attempt or a release of this claim to the request limiter.
+    #[inline]
+    pub(crate) fn demand(&self, priority: Priority) -> Demand<'_> {
+        let shares_write =
+            self.claim.mode() != Mode::Exclusive && self.engine.provider.info().has_shared_writes;
+        Demand { shares_write, ..Demand::new(priority, self.key()) }
     }
 
     pub(crate) fn owner(&self) -> OwnerFingerprint {

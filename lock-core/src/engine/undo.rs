@@ -74,7 +74,7 @@ impl Bound {
     /// Only that response leaves a tombstone, which blocks late copies of the acquire request.
     pub(crate) async fn release_until_not_held(&self, is_retry: bool) -> Result<()> {
         for _ in 0..MAX_COPIES {
-            let demand = Demand { is_retry, ..Demand::new(Priority::Release, self.key()) };
+            let demand = Demand { is_retry, ..self.demand(Priority::Release) };
             let mut slot = self.engine.enter(demand).await?;
             let response = self.request(Verb::Release, &mut slot, |_| self.lock.release()).await?;
             if response == Release::NotHeld {

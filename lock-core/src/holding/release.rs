@@ -121,7 +121,7 @@ impl<'a> Releaser<'a> {
             }
             Batched::Skipped { since } => Some(since),
         };
-        let demand = Demand { is_retry, since, ..Demand::new(Priority::Release, hold.bound.key()) };
+        let demand = Demand { is_retry, since, ..hold.bound.demand(Priority::Release) };
         engine.enter(demand).await
     }
 
@@ -218,7 +218,7 @@ impl<'a> Releaser<'a> {
 
         let info = self.hold.bound.engine.provider.info();
         let may_stay_here = (mode == Mode::Exclusive
-            || mode != Mode::Shared && info.hands_over_permits)
+            || mode != Mode::Shared && !info.has_shared_writes)
             && !info.hands_over_tickets_only()
             && chain.bypasses < Fairness::TURN
             && (foreign.is_empty() || !foreign.is_contested(key, self.hold.now()));

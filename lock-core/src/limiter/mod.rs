@@ -50,6 +50,8 @@ pub(crate) struct Demand<'a> {
     /// The request's key, or any of them for a batch.
     pub(crate) key: Option<&'a LockKey>,
     pub(crate) is_batch: bool,
+    /// The provider combines it with concurrent requests of the same kind for its key.
+    pub(crate) shares_write: bool,
     /// How many acquisitions and releases share the request.
     pub(crate) operations: usize,
     /// A release uses the lane of releases even if it has the priority of a renewal.
@@ -69,6 +71,7 @@ impl<'a> Demand<'a> {
             priority,
             key: key.into(),
             is_batch: false,
+            shares_write: false,
             operations: 1,
             is_release,
             is_retry: false,
@@ -114,7 +117,7 @@ impl RequestLimiter {
         timeout: Duration,
         clock: &'a dyn Clock,
     ) -> Result<Slot<'a>, Box<QueuedRequest<'a>>> {
-        let Demand { priority, is_batch, is_retry, since, ttl, .. } = demand;
+        let Demand { priority, is_batch, shares_write, is_retry, since, ttl, .. } = demand;
         let operations =
             if matches!(priority, Priority::Renewal(_)) { 0 } else { demand.operations };
         let lanes = self.lanes(demand);
@@ -122,6 +125,7 @@ impl RequestLimiter {
             priority,
             is_batch,
             is_lingering: false,
+            sharers: usize::from(shares_write),
             operations,
             lanes,
             timeout,

@@ -30,6 +30,9 @@ const STEADY_ROUNDS: usize = 3;
 /// store would take turns instead of working in parallel.
 pub(crate) const FULL_BATCH: usize = 32;
 
+/// The most callers that share a slot.
+const MAX_SHARERS: usize = 64;
+
 /// A set of requests that tend to hang together, and so may use only part of the slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Lane {
@@ -54,6 +57,8 @@ pub(super) struct Request {
     pub(super) is_batch: bool,
     /// A renewal that has timed out, but whose response is still awaited.
     pub(super) is_lingering: bool,
+    /// How many callers have this slot because they share a write, or zero if it cannot be shared.
+    pub(super) sharers: usize,
     /// Zero for renewals, which no backlog of other operations may hold up.
     pub(super) operations: usize,
     pub(super) lanes: [Option<Lane>; 3],
@@ -122,6 +127,8 @@ pub(super) struct Shard {
     blocked: HashMap<Lane, Backlog>,
     /// The sequence number of the latest request.
     last: u64,
+    /// When requests were last considered for admission.
+    now: Moment,
 }
 
 impl Shard {
@@ -136,11 +143,13 @@ impl Shard {
             queue: Backlog::default(),
             blocked: HashMap::default(),
             last: 0,
+            now: Moment::NEVER,
         }
     }
 
     /// Takes a slot if the request does not have to wait.
     pub(super) fn try_enter(&mut self, request: Request, now: Moment) -> Option<Admission> {
+        self.now = now;
         let is_free = self.queue.waiting.is_empty()
             && self.has_room(request)
             && self.full_lane(request).is_none();
@@ -179,7 +188,7 @@ impl Shard {
     /// Frees a slot. Returns whether a renewal or a batch was admitted in its place.
     pub(super) fn leave(&mut self, id: SlotId, responded: bool, now: Moment) -> bool {
         let has_overtaken = !self.blocked.is_empty() && self.has_overtaken_a_renewal(id, now);
-        for lane in self.end(id).iter().flatten() {
+        for lane in self.give_back(id).iter().flatten() {
             if let Some(queue) = self.blocked.get_mut(lane) {
                 let counts = responded && !(has_overtaken && matches!(lane, Lane::Leases(_)));
                 queue.responses = if counts { queue.responses + 1 } else { 0 };
@@ -214,6 +223,8 @@ impl Shard {
     /// Admits waiting requests in order of priority, passing over those whose lane is full.
     /// Returns whether one of them was a renewal or a batch.
     pub(super) fn admit(&mut self, now: Moment) -> bool {
+        self.now = now;
+
         // Reclaim the slots of requests that are no longer being polled.
         while let Some(&(id @ (abandoned, _), _)) = self.in_flight.front()
             && abandoned <= now
@@ -267,7 +278,7 @@ impl Shard {
             if admitted.send((id, last_response)).is_ok() {
                 is_urgent |= request.is_batch || matches!(request.priority, Priority::Renewal(_));
             } else {
-                self.end(id); // the caller has left
+                self.give_back(id); // the caller has left
             }
         }
         is_urgent
@@ -325,6 +336,9 @@ impl Shard {
     /// The same limits apply to the operations in batches, or a burst would queue in the network
     /// and time out there. However small they are, four full batches fit, and a fifth for releases.
     fn has_room(&self, request: Request) -> bool {
+        if self.shared_slot(request).is_some() {
+            return true;
+        }
         let (slots, batches) = match request.priority {
             Priority::Other => ((self.max - self.max.div_ceil(5)).max(1), 4),
             Priority::Release => (self.max, 5),
@@ -333,6 +347,20 @@ impl Shard {
         // A holder's other requests must get through even if renewals never leave it their slots.
         (self.in_flight.len() < slots || self.others == 0 && self.in_flight.len() < self.max)
             && self.operations + request.operations <= slots.max(batches * FULL_BATCH)
+    }
+
+    /// Finds an in-flight request whose slot this one can share.
+    ///
+    /// Only a recent one takes others in, so that a key that hangs gets no more than its share.
+    fn shared_slot(&self, request: Request) -> Option<usize> {
+        if request.sharers == 0 {
+            return None;
+        }
+        self.in_flight.iter().position(|(_, one)| {
+            (1..MAX_SHARERS).contains(&one.sharers)
+                && (one.lanes, one.timeout) == (request.lanes, request.timeout)
+                && self.now.since(one.admitted) < one.timeout / 8
+        })
     }
 
     /// Corrects the number of operations of an in-flight request.
@@ -373,8 +401,9 @@ impl Shard {
         };
         let Some(Usage { in_flight, .. }) = self.usage.get(&lane) else { return false };
         let responses = self.blocked.get(&lane).map_or(0, |queue| queue.responses);
-        *in_flight >= self.widest_lane()
-            || *in_flight >= share.saturating_add(responses) && !self.cannot_wait(lane, request)
+        let is_full = *in_flight >= self.widest_lane()
+            || *in_flight >= share.saturating_add(responses) && !self.cannot_wait(lane, request);
+        is_full && self.shared_slot(request).is_none()
     }
 
     /// Renewals leave the last slot to other requests, and to a lease that is shorter than all of
@@ -402,6 +431,12 @@ impl Shard {
     }
 
     fn begin(&mut self, request: Request, now: Moment) -> SlotId {
+        if let Some(index) = self.shared_slot(request) {
+            let (id, shared) = &mut self.in_flight[index];
+            shared.sharers += 1;
+            return *id;
+        }
+
         self.last += 1;
         let id = (now.after(request.timeout.saturating_mul(ABANDON_AFTER_TIMEOUTS)), self.last);
         let index = self.in_flight.partition_point(|(other, _)| *other < id);
@@ -419,6 +454,17 @@ impl Shard {
             self.usage.entry(lane).or_insert(unused).in_flight += 1;
         }
         id
+    }
+
+    /// Like [`end`](Self::end), but a shared slot lasts until its last caller has given it back.
+    fn give_back(&mut self, id: SlotId) -> [Option<Lane>; 3] {
+        if let Some(index) = self.find(id)
+            && let (_, shared @ Request { sharers: 2.., .. }) = &mut self.in_flight[index]
+        {
+            shared.sharers -= 1;
+            return shared.lanes;
+        }
+        self.end(id)
     }
 
     /// Forgets an in-flight request and returns its lanes, or none if it was already abandoned.

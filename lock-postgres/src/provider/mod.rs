@@ -99,6 +99,7 @@ pub(crate) fn info(connections: usize) -> ProviderInfo {
         .with_server_clock(true)
         .with_shared_locks(true)
         .with_semaphores(true)
+        .with_concurrent_permits()
         .with_max_requests(connections.max(MIN_REQUESTS))
 }
 

@@ -12,6 +12,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<&'static str> {
     let all = [
         ("run with a hand-over to a waiter on a register", is_cheap && has_served_waiter(facts)),
         ("run with attempts that share a write", is_cheap && overlap(facts, is_shared_attempt)),
+        ("run with permits that enter together", has_invited_permits(facts)),
         ("run with a change of TTL beside a late renewal", has_change_beside_late_renewal(facts)),
         ("run with holders that share a write", is_register && overlap(facts, is_renewal)),
         ("run with an operator who races a replica", has_racing_operator(facts)),
@@ -41,6 +42,18 @@ fn has_served_waiter(facts: &Facts<'_>) -> bool {
     received
         .filter_map(|one| one.owner)
         .any(|owner| facts.requests_of(owner).any(|one| one.verb == Verb::Enqueue))
+}
+
+/// Whether a process asked for several permits at the moment when it was granted one.
+fn has_invited_permits(facts: &Facts<'_>) -> bool {
+    let mut semaphores = facts.history.requests.iter().filter(|(key, _)| facts.is_semaphore(key));
+    semaphores.any(|(_, requests)| {
+        let attempts = requests.iter().filter(|one| one.is_attempt() && !one.is_exclusive);
+        attempts.clone().filter(|one| one.is_grant() && one.ended > one.began).any(|grant| {
+            let follows = |one: &&Request| one.process == grant.process && one.began == grant.ended;
+            attempts.clone().filter(follows).count() > 1
+        })
+    })
 }
 
 /// Whether a process made such requests for two owners of one key at the same time.

@@ -81,6 +81,29 @@ impl Generator {
         actions.into_iter().zip(times).map(step).collect()
     }
 
+    /// Returns steps in which the tasks of one or two processes wait for a writer, whose release
+    /// frees many permits at once.
+    pub(super) fn permits_behind_a_writer(&mut self, cancels: u32) -> Vec<Step> {
+        const KEY: u32 = 57;
+        let limit = pick(&mut self.rng, [4, 8]);
+        let start = self.rng.u64(..self.span);
+        let processes = [self.process(), self.process()];
+        let writer = LockUse { key: KEY, mode: Mode::Exclusive, work: 1_000, ..self.lock_use() };
+
+        let action = Action::Lock(writer);
+        let mut steps = vec![Step { at: start, process: self.process(), action, cancel: None }];
+        for _ in 0..pick(&mut self.rng, [6, 12]) {
+            let kind = 0; // a single permit
+            steps.push(Step {
+                at: start + self.rng.u64(200..800),
+                process: pick(&mut self.rng, [processes[0], processes[0], processes[1]]),
+                action: self.sharer(kind, KEY, limit),
+                cancel: (self.rng.u32(..100) < cancels / 2).then(|| self.rng.u32(1..24)),
+            });
+        }
+        steps
+    }
+
     fn sharer(&mut self, kind: u32, key: u32, limit: u32) -> Action {
         let has_permits = self.setup.nodes() == 1;
         let usage = self.lock_use();

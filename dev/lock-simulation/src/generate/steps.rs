@@ -52,6 +52,9 @@ impl Generator {
         if self.has_values && (loses_data || one_in(&mut self.rng, 4)) {
             steps.extend(self.served_job(faults));
         }
+        if self.has_modes && self.setup.nodes() == 1 && one_in(&mut self.rng, 4) {
+            steps.extend(self.permits_behind_a_writer(cancels));
+        }
         steps
     }
 

@@ -93,7 +93,7 @@ pub(super) struct Remote {
 impl Remote {
     pub(super) fn new(link: Arc<Link>, features: Features, info: ProviderInfo) -> Self {
         let info = info.with_fencing(true).with_metadata(true).with_server_clock(true);
-        let info = info.with_shared_locks(true).with_semaphores(true);
+        let info = info.with_shared_locks(true).with_semaphores(true).with_concurrent_permits();
         Self { link, features, info, in_doubt: Arc::default() }
     }
 }

@@ -1,5 +1,6 @@
 //! Records every call that a client makes to its backend.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use lock_core::{
 use crate::history::{Answer, Request, Time, Verb};
 use crate::keys::Keys;
 use crate::process::Process;
-use crate::scenario::Target;
+use crate::scenario::{Store, Target};
 
 /// How many acquisitions and releases fill the batches that a client sends at once, but for one.
 const FULL_BATCHES: usize = 96;
@@ -32,6 +33,8 @@ pub(super) struct Tap {
 struct Log {
     process: Process,
     max_requests: Option<usize>,
+    /// Whether the store combines the attempts of a key's readers and permits, and their releases.
+    shares_writes: bool,
     load: Mutex<Load>,
 }
 
@@ -40,8 +43,17 @@ struct Log {
 struct Load {
     calls: usize,
     parts: usize,
+    /// How many of them share a write, by their key and by whether they are releases.
+    sharing: BTreeMap<(String, bool), usize>,
     /// The index in the history of the crowd that they form.
     crowd: Option<usize>,
+}
+
+impl Load {
+    /// Returns the number of requests, since calls that share a write are one.
+    fn requests(&self) -> usize {
+        self.calls - self.sharing.values().map(|count| count.saturating_sub(1)).sum::<usize>()
+    }
 }
 
 /// One key's share of a call.
@@ -84,6 +96,7 @@ impl<'a> Part<'a> {
 struct InFlight<'a> {
     log: &'a Log,
     parts: Vec<(&'a str, usize)>,
+    shared_write: Option<(String, bool)>,
 }
 
 impl InFlight<'_> {
@@ -107,6 +120,9 @@ impl Drop for InFlight<'_> {
         self.log.change_load(|load| {
             load.calls -= 1;
             load.parts -= self.parts.len();
+            if let Some(write) = &self.shared_write {
+                load.sharing.entry(write.clone()).and_modify(|count| *count -= 1);
+            }
         });
     }
 }
@@ -142,9 +158,23 @@ impl Log {
         for target in parts.first().into_iter().chain(receiver).filter_map(Part::target) {
             world.aim_at(*id, Some(target));
         }
+        let shared_write = match parts {
+            [
+                part @ Part {
+                    verb: Verb::Acquire | Verb::Listen | Verb::Enqueue | Verb::Release,
+                    ..
+                },
+            ] if self.shares_writes && !part.is_exclusive() => {
+                Some((part.key.to_string(), part.verb == Verb::Release))
+            }
+            _ => None,
+        };
         self.change_load(|load| {
             load.calls += 1;
             load.parts += parts.len();
+            if let Some(write) = &shared_write {
+                *load.sharing.entry(write.clone()).or_default() += 1;
+            }
         });
         let mut history = world.history();
         let number = history.tally["calls to a backend"];
@@ -167,7 +197,7 @@ impl Log {
             });
             (part.key.as_str(), all.len() - 1)
         };
-        InFlight { log: self, parts: parts.iter().map(add).collect() }
+        InFlight { log: self, parts: parts.iter().map(add).collect(), shared_write }
     }
 
     fn change_load(&self, change: impl FnOnce(&mut Load)) {
@@ -176,7 +206,7 @@ impl Log {
         change(&mut load);
         let Some(max) = self.max_requests else { return };
         let mut history = world.history();
-        if load.calls > max && !self.process.is_dead() {
+        if load.requests() > max && !self.process.is_dead() {
             history.excesses.push((*id, world.now()));
         }
         // Retries may use this many slots, and attempts one more.
@@ -199,7 +229,10 @@ fn yes_if(condition: bool) -> Answer {
 impl Tap {
     pub(super) fn new(process: &Process, provider: Arc<dyn LockProvider>) -> Self {
         let max_requests = provider.info().max_requests();
-        let log = Log { process: process.clone(), max_requests, load: Mutex::default() };
+        let store = &process.world.scenario.setup.store;
+        let shares_writes = matches!(store, Store::Register(setup) if setup.cheap);
+        let log =
+            Log { process: process.clone(), max_requests, shares_writes, load: Mutex::default() };
         Self { provider, log: Arc::new(log) }
     }
 }

@@ -28,6 +28,7 @@ mod observer;
 mod options;
 mod own_keys;
 mod pace;
+mod permits;
 mod real_time;
 mod recipes;
 mod registry;

@@ -14,6 +14,7 @@ mod eras;
 mod foreign;
 mod http_time;
 mod names;
+mod permits;
 mod queue;
 mod readers;
 mod reboots;

@@ -36,6 +36,7 @@ pub(crate) struct State {
     /// What the wall clock showed at boot. Changing it steps the clock.
     pub(crate) wall_at_boot: Duration,
     pub(crate) limits: Limits,
+    pub(crate) max_requests: Option<usize>,
     pub(crate) scans_hang: bool,
     /// Whether the store implements [`Register::version_of`].
     pub(crate) tells_versions: bool,
@@ -98,6 +99,7 @@ impl Server {
             booted: Instant::now(),
             wall_at_boot: 20_000 * DAY,
             limits: Limits::default(),
+            max_requests: None,
             scans_hang: false,
             tells_versions: false,
             coalesces: false,
@@ -172,6 +174,8 @@ impl Server {
         let info = ProviderInfo::new("simulated")
             .with_clock(Arc::new(TokioClock::new()))
             .with_jitter_seed(fastrand::u64(..));
+        let info =
+            self.state().max_requests.into_iter().fold(info, ProviderInfo::with_max_requests);
         let provider = RegisterProvider::new(Arc::clone(&link), info);
         Client { provider: provider.with_values(), link }
     }

@@ -1,11 +1,15 @@
 //! A client's local wait queues: one queue per key and one mailbox per waiter.
 
+mod permits;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::Notify;
 
+use self::permits::{Asking, Permits};
+use super::Bound;
 use crate::backend::{Claim, Grant, Mode};
 use crate::clock::Moment;
 use crate::error::Error;
@@ -15,8 +19,8 @@ use crate::value::{LockKey, Ttl};
 
 /// The local wait queues of a client, one per key.
 ///
-/// Only the head of a queue sends requests, so many waiters put no more load on the backend than
-/// one does (guarantee W2).
+/// While a key is held, only the head of its queue sends requests, so many waiters put no more load
+/// on the backend than one does (guarantee W2).
 #[derive(Debug, Default)]
 pub(crate) struct WaitQueues {
     /// A key has an entry only while it has at least one waiter.
@@ -35,6 +39,7 @@ struct WaitQueue {
     state: QueueState,
     /// How many waiters are eligible for a hand-over. A release skips the search when this is zero.
     eligible: usize,
+    permits: Permits,
 }
 
 /// What the waiters in a queue jointly know about their key.
@@ -73,6 +78,8 @@ struct Mailbox {
     /// When the acquisition began. It joins the queue again whenever it changes its owner.
     began: Moment,
     joined: Moment,
+    /// The claim is for a permit, which may be requested alongside others.
+    enters_together: bool,
     mail: Mutex<Mail>,
     /// Notified when the mail changes. One notification may cover several changes.
     notify: Notify,
@@ -92,6 +99,7 @@ struct Mail {
     should_attempt: bool,
     /// A reader ahead of this one was granted the key, and this one has not tried since.
     invited: bool,
+    asking: Asking,
     /// The waiter is also in the store's queue, so the store will notify it of a release.
     queued: bool,
 }
@@ -252,15 +260,18 @@ impl WaitQueues {
         if self.is_empty() {
             return None;
         }
-        let queues = self.lock();
-        let queue = queues.get(key).filter(|queue| queue.eligible > 0)?;
+        let mut queues = self.lock();
+        let queue = queues.get_mut(key).filter(|queue| queue.eligible > 0)?;
 
-        for mailbox in queue.candidates(mode, cutoff) {
+        for (&number, mailbox) in candidates(&queue.waiters, mode, cutoff) {
             let mut mail = mailbox.mail();
             match mail.offer {
+                // Its own attempt may get a permit too, which would leave this one unused.
+                Offer::Possible if mail.asking == Asking::InTurn => {}
                 Offer::Possible => {
                     mail.offer = Offer::Sent;
                     mail.was_picked = true;
+                    queue.permits.last_served = queue.permits.last_served.max(number);
                     return Some(Successor { mailbox: Arc::clone(mailbox), resolved: false });
                 }
                 Offer::Unknown => return None,
@@ -274,17 +285,21 @@ impl WaitQueues {
     /// pick.
     pub(crate) fn has_successor(&self, key: &LockKey, mode: Mode, cutoff: Moment) -> bool {
         self.lock().get(key).is_some_and(|queue| {
-            queue.candidates(mode, cutoff).any(|mailbox| mailbox.mail().offer == Offer::Possible)
+            candidates(&queue.waiters, mode, cutoff)
+                .any(|(_, one)| one.mail().offer == Offer::Possible)
         })
     }
 }
 
-impl WaitQueue {
-    /// Returns the waiters at the front that want this kind of mode and joined by `cutoff`.
-    fn candidates(&self, mode: Mode, cutoff: Moment) -> impl Iterator<Item = &Arc<Mailbox>> {
-        let waiters = self.waiters.values();
-        waiters.take_while(move |one| one.claim.mode().is_kind_of(mode) && one.joined <= cutoff)
-    }
+/// Returns the waiters at the front that want this kind of mode and joined by `cutoff`.
+fn candidates(
+    waiters: &BTreeMap<u64, Arc<Mailbox>>,
+    mode: Mode,
+    cutoff: Moment,
+) -> impl Iterator<Item = (&u64, &Arc<Mailbox>)> {
+    waiters
+        .iter()
+        .take_while(move |(_, one)| one.claim.mode().is_kind_of(mode) && one.joined <= cutoff)
 }
 
 /// The waiter picked for a hand-over. Dropping this tells the waiter that the outcome is unknown.
@@ -336,13 +351,12 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
-    /// Joins the back of the queue for the key of `claim`.
+    /// Joins the back of the queue for the key of `bound`.
     pub(crate) fn join(
         queues: &Arc<WaitQueues>,
-        claim: &Claim,
+        bound: &Bound,
         fairness: Fairness,
         began: Moment,
-        now: Moment,
     ) -> Self {
         let is_eligible = fairness == Fairness::Turns;
         let offer = if is_eligible { Offer::Possible } else { Offer::Declined };
@@ -353,12 +367,17 @@ impl Waiter {
             is_redirected: false,
             should_attempt: false,
             invited: false,
+            asking: Asking::No,
             queued: false,
         };
-        let claim = claim.clone();
+        let claim = bound.claim.clone();
+        let joined = bound.engine.clock.now();
+        let enters_together = claim.mode().limit().is_some()
+            && fairness != Fairness::Fifo
+            && bound.engine.provider.info().has_concurrent_permits;
         let mail = Mutex::new(mail);
         let notify = Notify::new();
-        let mailbox = Arc::new(Mailbox { claim, began, joined: now, mail, notify });
+        let mailbox = Arc::new(Mailbox { claim, began, joined, enters_together, mail, notify });
 
         let mut all = queues.lock();
         let queue = all.entry(mailbox.claim.key().clone()).or_default();
@@ -403,6 +422,7 @@ impl Waiter {
     /// | the head left the queue | the new head |
     /// | a hand-over was rejected | the one that was picked |
     /// | a reader was granted the key | the readers behind it |
+    /// | permits were granted twice in a row | others that want one |
     pub(crate) fn take_should_attempt(&self) -> bool {
         std::mem::take(&mut self.mailbox.mail().should_attempt)
     }
@@ -506,7 +526,11 @@ impl Drop for Waiter {
             }
             // If this client holds the key, the release will wake the new head instead.
             Some((number, head)) if self.number < *number && !queue.state.ours => {
-                head.put(|mail| mail.should_attempt = true);
+                if head.enters_together {
+                    queue.wake_first_unserved();
+                } else {
+                    head.put(|mail| mail.should_attempt = true);
+                }
             }
             Some(_) => {}
         }
