@@ -368,8 +368,12 @@ impl Login {
     fn with_files_read(&self, credentials: Credentials, files: Files) -> Result<Secrets> {
         let certificates = self.certificates(files)?;
         let password_file = self.password_file.as_ref().filter(|_| credentials.password.is_none());
-        let stored_password =
-            password_file.and_then(|look_up| look_up(credentials.user.as_deref()));
+        let user = credentials.user.as_deref();
+        let stored_password = password_file.and_then(|look_up| {
+            // The file may have gone while its password is still valid.
+            let previous = || self.state().tried.clone().filter(|tried| tried.user() == user);
+            look_up(user).or_else(|| previous()?.stored_password)
+        });
         Ok(Secrets { credentials, stored_password, certificates, obtained: Instant::now() })
     }
 

@@ -209,6 +209,29 @@ async fn each_change_of_a_password_file_gets_a_grace_period() {
     }
 }
 
+/// Covers G3.
+#[tokio::test(start_paused = true)]
+async fn password_outlasts_its_file_but_is_not_sent_for_another_user() {
+    let server = Server::default();
+    server.set_password("stored");
+    let user = Arc::new(Mutex::new(Credentials::default()));
+    let current = Arc::clone(&user);
+    let source = CredentialSource::from_fn(move |_| {
+        std::future::ready(Result::<_>::Ok(current.lock().unwrap().clone()))
+    });
+    let file = Mutex::new(Some("stored".to_owned()));
+    let read_once = move |_: Option<&str>| file.lock().unwrap().take();
+    let login = Login::new("h:1", Credentials::default())
+        .with_source(Some(source))
+        .with_password_file(Box::new(read_once));
+
+    for _ in 0..3 {
+        server.log_in(&login).await.unwrap();
+    }
+    user.lock().unwrap().user = Some("another".into());
+    assert!(server.log_in(&login).await.unwrap_err().is_login_pending());
+}
+
 #[tokio::test(start_paused = true)]
 async fn file_is_ignored_while_logins_work_or_if_it_names_another_server() {
     let (server, file, locks) = connect("store://u:old@h").await;
