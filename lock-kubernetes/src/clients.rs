@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use crate::config::KubernetesConfig;
 use crate::credentials::Cluster;
 use crate::error;
+use crate::kubeconfig::token_file::TokenFile;
 use crate::plugin::Issued;
 
 /// How long a request waits for a replacement client before it uses the old one. Building one takes
@@ -44,6 +45,7 @@ pub(crate) struct Connection {
     secrets: Option<Secrets>,
     /// What the plugin supplied.
     issued: Option<Arc<Issued>>,
+    token_file: Option<Arc<TokenFile>>,
     silence: Silence,
     /// Whether the last response had a 5xx status.
     has_failed: AtomicBool,
@@ -102,11 +104,9 @@ impl Clients {
         };
         let connection = tokio::select! {
             biased;
-            // The old client's credentials may still be valid. A login has tried them already.
-            opened = link.get(open) => opened.or_else(|error| {
-                let previous = link.latest().filter(|_| builder.login.is_none());
-                previous.ok_or_else(|| error.with_effect(Effect::NotApplied))
-            })?,
+            opened = link.get(open) => {
+                opened.map_err(|error| error.with_effect(Effect::NotApplied))?
+            }
             Some(previous) = previous => previous,
         };
 
@@ -144,7 +144,7 @@ impl Builder {
         let identity = issued.clone();
         let build =
             move || cluster.client(token.as_ref().and_then(Secrets::password), identity.as_deref());
-        let client = spawn_blocking(build).await.map_err(interrupted)??;
+        let (client, token_file) = spawn_blocking(build).await.map_err(interrupted)??;
 
         if needs_response && let Ok(request) = Request::get("/version").body(Body::empty()) {
             let response = timeout(Silence::LONGEST_RESPONSE, send(&client, request)).await;
@@ -163,6 +163,7 @@ impl Builder {
             client,
             secrets,
             issued,
+            token_file,
             silence: Silence::default(),
             has_failed: AtomicBool::new(false),
             is_retired: AtomicBool::new(false),
@@ -178,7 +179,8 @@ impl Connection {
         if old != new {
             self.retire();
         }
-        if let Some(token) = issued.as_ref().and_then(|issued| issued.token.clone()) {
+        let token = issued.as_ref().and_then(|issued| issued.token.clone());
+        if let Some(token) = token.or_else(|| self.token_file.as_deref().map(TokenFile::header)) {
             request.headers_mut().insert(header::AUTHORIZATION, token);
         }
         let waiting = self.silence.begin();

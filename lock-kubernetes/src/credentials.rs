@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use kube::config::AuthInfo;
 use kube::{Client, Config};
 use lock_core::__private::locked;
 use lock_core::__tls as tls;
@@ -12,6 +13,7 @@ use lock_core::Result;
 use crate::config::KubernetesConfig;
 use crate::error;
 use crate::kubeconfig::load;
+use crate::kubeconfig::token_file::TokenFile;
 use crate::kubeconfig::user::{load_secrets, plugin_of};
 use crate::plugin::{Issued, Plugin};
 
@@ -19,13 +21,23 @@ use crate::plugin::{Issued, Plugin};
 pub(crate) struct Cluster {
     source: KubernetesConfig,
     latest: Mutex<Config>,
+    /// The user of the latest client, on whichever runtime. It stands in if its files have gone.
+    usable: Mutex<Option<User>>,
     pub(crate) plugin: Plugin,
+}
+
+/// A user whose files have been read.
+#[derive(Clone)]
+struct User {
+    secrets: AuthInfo,
+    token_file: Option<Arc<TokenFile>>,
 }
 
 impl Cluster {
     /// Finds the cluster, which may block.
     pub(crate) fn find(mut source: KubernetesConfig) -> Result<Self> {
-        Ok(Self { latest: Mutex::new(load(&mut source)?), source, plugin: Plugin::default() })
+        let latest = Mutex::new(load(&mut source)?);
+        Ok(Self { source, latest, usable: Mutex::default(), plugin: Plugin::default() })
     }
 
     pub(crate) fn config(&self) -> Config {
@@ -52,9 +64,13 @@ impl Cluster {
         }
     }
 
-    /// Builds a client, which may block. `token` replaces the kubeconfig's credentials, and a
-    /// plugin's token is left for each request to add.
-    pub(crate) fn client(&self, token: Option<&str>, issued: Option<&Issued>) -> Result<Client> {
+    /// Builds a client, which may block. `token` replaces the kubeconfig's credentials. The token of
+    /// a plugin or of the returned file is left for each request to add.
+    pub(crate) fn client(
+        &self,
+        token: Option<&str>,
+        issued: Option<&Issued>,
+    ) -> Result<(Client, Option<Arc<TokenFile>>)> {
         let mut config = self.config();
         let user = &mut config.auth_info;
 
@@ -77,9 +93,37 @@ impl Cluster {
         }
         // The plugin runs separately, so the client library must not run it too.
         user.exec = None;
-        load_secrets(user)?;
 
+        // As for `kubectl`, a token that was once read from the file outranks the kubeconfig's.
+        let previous = locked(&self.usable).clone().filter(|_| token.is_none());
+        if let Some(file) = previous.as_ref().and_then(|user| user.token_file.as_ref())
+            && user.token_file.as_ref() == Some(&file.path)
+        {
+            user.token = None;
+        }
+
+        let fresh = load_secrets(user).and_then(|file| self.build(config, file.map(Arc::new)));
+        fresh.or_else(|error| {
+            let Some(User { secrets, token_file }) = previous else { return Err(error) };
+            tracing::warn!(%error, "keeping the previous credentials");
+            let mut config = self.config();
+            config.auth_info = secrets;
+            self.build(config, token_file)
+        })
+    }
+
+    fn build(
+        &self,
+        mut config: Config,
+        token_file: Option<Arc<TokenFile>>,
+    ) -> Result<(Client, Option<Arc<TokenFile>>)> {
         tls::install_provider().ok_or_else(lock_core::connection::no_crypto_provider)?;
-        Client::try_from(config).map_err(error::building)
+        // In a pod, the authority's file may have gone too. Its contents have been read before.
+        config.root_cert_file.take_if(|file| !file.exists());
+
+        let secrets = config.auth_info.clone();
+        let client = Client::try_from(config).map_err(error::building)?;
+        *locked(&self.usable) = Some(User { secrets, token_file: token_file.clone() });
+        Ok((client, token_file))
     }
 }

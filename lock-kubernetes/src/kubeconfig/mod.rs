@@ -1,6 +1,7 @@
 //! Finds the cluster and its credentials as `kubectl` does. All of this may block.
 
 mod files;
+pub(crate) mod token_file;
 pub(crate) mod user;
 
 use base64::Engine as _;

@@ -2,14 +2,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::HeaderValue;
 use kube::config::{AuthInfo, ExecConfig};
-use lock_core::__private::{read_text, tidy};
+use lock_core::__private::tidy;
 use lock_core::__tls::pem::Sections;
-use lock_core::{Error, ErrorKind, Result};
+use lock_core::Result;
 use secrecy::{ExposeSecret as _, SecretString};
 
-use super::files::{describe, read_pem};
+use super::files::read_pem;
+use super::token_file::{self, TokenFile};
 
 /// Returns a user's plugin, unless other credentials take precedence.
 pub(crate) fn plugin_of(user: &AuthInfo) -> Option<&ExecConfig> {
@@ -68,7 +68,9 @@ pub(super) fn unset_empty_fields(user: &mut AuthInfo) {
 }
 
 /// Reads the user's files, and checks what the client library would misread or panic on.
-pub(crate) fn load_secrets(user: &mut AuthInfo) -> Result<()> {
+///
+/// The user no longer depends on any file afterwards. If the token is in one, that is returned.
+pub(crate) fn load_secrets(user: &mut AuthInfo) -> Result<Option<TokenFile>> {
     let data = user.client_certificate_data.as_deref();
     if let Some((name, text)) =
         read_pem("client-certificate", data, user.client_certificate.as_deref())?
@@ -83,50 +85,24 @@ pub(crate) fn load_secrets(user: &mut AuthInfo) -> Result<()> {
     }
 
     if user.auth_provider.is_some() || has_password(user) {
-        return Ok(());
+        return Ok(None);
     }
-    if let Some(file) = &user.token_file {
-        let name = describe("tokenFile", file);
-        match read_token_file(&name, file) {
+    if let Some(path) = user.token_file.take() {
+        match token_file::read(&path) {
             Ok(text) => {
-                // The library rereads the file every minute, but sends it as it is. Otherwise, it
-                // is read again after a rejection.
-                let token = checked(&name, &text)?;
-                user.token = (token != text).then(|| token.into());
-                return Ok(());
+                user.token = None;
+                return TokenFile::new(path, &text).map(Some);
             }
             Err(error) if user.token.is_none() => return Err(error),
             // As for `kubectl`, the token stands in for the file.
             Err(_) => {}
         }
     }
-    if let Some(token) = &user.token {
-        user.token = Some(checked("the token", token.expose_secret())?.into());
+    if let Some(token) = user.token.as_ref().map(SecretString::expose_secret) {
+        token_file::bearer("the token", token)?;
+        user.token = Some(tidy(token).into());
     }
-    Ok(())
-}
-
-/// Returns the contents of a token file, unless it is blank.
-fn read_token_file(name: &str, file: &str) -> Result<String> {
-    let text = read_text(file.as_ref())
-        .map_err(|error| denied(format!("{name} cannot be read: {error}")))?;
-    if tidy(&text).is_empty() {
-        return Err(denied(format!("{name} is empty")));
-    }
-    Ok(text)
-}
-
-/// Returns the token in `text`, which errors call `name`.
-fn checked<'a>(name: &str, text: &'a str) -> Result<&'a str> {
-    let token = tidy(text);
-    if token.is_ascii() && HeaderValue::from_str(token).is_ok() {
-        return Ok(token);
-    }
-    Err(denied(format!("{name} must be a single line of printable ASCII text")))
-}
-
-fn denied(message: String) -> Error {
-    Error::new(ErrorKind::Denied, message)
+    Ok(None)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use lock_kubernetes::{KubernetesConfig, KubernetesProvider};
 use lock_testkit::internals::logins;
 use serde_json::json;
 
-use crate::support::{Namespace, fail_once, patient, replace, until};
+use crate::support::{Namespace, fail_once, patient, replace, soon, until};
 
 /// A plugin beside its kubeconfig. It logs its input, and then runs a script that tests can change.
 struct Plugin {
@@ -181,6 +181,51 @@ async fn a_token_file_with_contents_outranks_the_token_but_not_a_callback() {
             config = config.credentials(CredentialSource::from_fn(fetch));
         }
         patient(config).await.inspect("k").await.unwrap();
+    }
+}
+
+/// Covers G3.
+#[tokio::test]
+async fn a_lock_outlasts_the_files_of_its_credentials() {
+    let namespace = Namespace::create().await;
+    let server = &namespace.server;
+    // The kubeconfig's own token is out of date, and the server ignores an unknown certificate.
+    for (others, is_blocked) in [
+        ("", false),
+        ("", true),
+        ("token: wrong,", true),
+        ("client-certificate: DIRECTORY/crt, client-key: DIRECTORY/key,", true),
+    ] {
+        let directory = lock_harness::directory();
+        std::fs::write(directory.path().join("token"), &server.token).unwrap();
+        for name in ["crt", "key"] {
+            let original = lock_harness::certificate(&format!("server.{name}"));
+            std::fs::copy(original, directory.path().join(name)).unwrap();
+        }
+        let user = format!("{others} tokenFile: DIRECTORY/token")
+            .replace("DIRECTORY", directory.path().to_str().unwrap());
+        let proxy = Proxy::to(server.port);
+        let file = server.kubeconfig(proxy.port, "file");
+        replace(&file, "token: 'file'", &user);
+
+        let locks = patient(namespace.config_at(proxy.port).kubeconfig(file)).await;
+        // A blocked runtime has a quarter of this timeout to respond.
+        let lock =
+            locks.lock("k").ttl(Duration::from_secs(40)).renewal_timeout(Duration::from_secs(5));
+        let guard = lock.renew_every(Duration::from_millis(100)).acquire().await.unwrap();
+        drop(directory);
+        proxy.refuse(true);
+        soon(guard.at_risk()).await.unwrap();
+        proxy.refuse(false);
+
+        let before = guard.held_until().unwrap();
+        let is_renewed = || guard.held_until().expect(&user) > before;
+        if is_blocked {
+            lock_harness::wait_until(is_renewed);
+        } else {
+            until(async || is_renewed()).await;
+        }
+        guard.release().await.unwrap();
     }
 }
 
