@@ -4,8 +4,8 @@
 //! opened on it may be lent to any other runtime afterwards.
 //!
 //! Every client depends on that one thread, so it must not run code that may block. The requests of
-//! a backend and the application's callbacks go through [`spawn_may_block`] instead, and what it
-//! logs goes through a [relay](log).
+//! a backend and the application's callbacks run in its blocking pool instead, and what it logs goes
+//! through a [relay](log). All stores share that pool, so it has no cap of ours.
 
 use std::cell::Cell;
 use std::future::pending;

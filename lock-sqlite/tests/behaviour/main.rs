@@ -12,6 +12,7 @@ mod conformance;
 mod duplicates;
 mod files;
 mod lifecycle;
+mod neighbours;
 mod queue;
 #[path = "../support/mod.rs"]
 mod support;

@@ -12,11 +12,13 @@ use std::time::{Duration, Instant};
 use lock_core::clock::SystemClock;
 use lock_core::connection::{CredentialSource, Credentials, Login};
 use lock_core::loss::Loss;
-use lock_core::{Acquire, Lease, LockClient, Result};
+use lock_core::{Acquire, Error, ErrorKind, Lease, LockClient, Result};
 use lock_memory::MemoryProvider;
 use tokio::runtime::{Builder, Handle};
 
-use crate::real_time::{TICK, TIMEOUT, block_until, block_until_renewed, lock, runtime};
+use crate::real_time::{
+    TICK, TIMEOUT, block_until, block_until_renewed, fallible_lock, lock, runtime,
+};
 
 /// Covers G3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -60,6 +62,53 @@ async fn requests_return_to_the_callers_runtime_once_it_responds() {
     let ours = Some(Handle::current().id());
     let returned = async { while runtimes.recv().await != ours {} };
     tokio::time::timeout(TIMEOUT, returned).await.unwrap();
+}
+
+/// The background runtime would need a connection of its own, and threads.
+///
+/// Covers G3.
+#[tokio::test]
+async fn refused_or_closed_connection_is_retried_on_the_callers_runtime() {
+    // After a closed connection, one renewal is sent ten times.
+    for (is_closed, in_a_row) in [(false, 3), (true, 30)] {
+        let (sender, mut runtimes) = tokio::sync::mpsc::unbounded_channel();
+        let fail = move || {
+            let _ = sender.send(Handle::current().id());
+            let error = Error::new(ErrorKind::Unavailable, "no connection");
+            ready(Err(error.with_disconnected(is_closed)))
+        };
+        let _guard = fallible_lock(fail).ttl(Duration::from_secs(10)).acquire().await.unwrap();
+
+        let ours = Some(Handle::current().id());
+        let stayed = async {
+            let mut count = 0;
+            while count < in_a_row {
+                count = if runtimes.recv().await == ours { count + 1 } else { 0 };
+            }
+        };
+        tokio::time::timeout(TIMEOUT, stayed).await.unwrap();
+    }
+}
+
+/// A name lookup may never start on the caller's runtime, and the backend gives up first.
+///
+/// Covers G3.
+#[tokio::test]
+async fn renewals_leave_a_runtime_on_which_the_backend_times_out() {
+    let ours = Handle::current().id();
+    let connect = move || async move {
+        if Handle::current().id() == ours {
+            tokio::time::sleep(60 * TICK).await;
+            return Err(lock_core::connection::timed_out());
+        }
+        Ok(())
+    };
+    let guard = fallible_lock(connect).ttl(Duration::from_secs(10)).acquire().await.unwrap();
+
+    let before = guard.held_until().unwrap();
+    while guard.held_until().unwrap() == before {
+        tokio::time::sleep(TICK).await;
+    }
 }
 
 /// The runtime starts each request in time, but would take far too long to finish it.

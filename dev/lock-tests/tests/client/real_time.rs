@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
 use lock_core::backend::{Attempt, Claim, ProviderInfo, Release, Renewal, Ttl, async_trait};
 use lock_core::clock::SystemClock;
 use lock_core::{Acquire, Lease, Lock, LockClient, LockProvider, Result};
@@ -16,7 +17,9 @@ pub(crate) const TICK: Duration = Duration::from_millis(10);
 
 /// A store on the system clock, with something to do before each renewal.
 #[derive(Clone)]
-struct Hooked<T>(T, Arc<dyn Fn() -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>);
+struct Hooked<T>(T, Arc<dyn Fn() -> Hook + Send + Sync>);
+
+type Hook = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
 impl<T> std::fmt::Debug for Hooked<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -41,7 +44,7 @@ impl Lock for Hooked<Arc<dyn Lock>> {
     }
 
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
-        self.1().await;
+        self.1().await?;
         self.0.renew(ttl).await
     }
 
@@ -54,6 +57,14 @@ impl Lock for Hooked<Arc<dyn Lock>> {
 pub(crate) fn lock<F>(before_renewal: impl Fn() -> F + Send + Sync + 'static) -> Acquire
 where
     F: Future<Output = ()> + Send + 'static,
+{
+    fallible_lock(move || before_renewal().map(Ok))
+}
+
+/// Like [`lock`], but an error of the hook fails the renewal.
+pub(crate) fn fallible_lock<F>(before_renewal: impl Fn() -> F + Send + Sync + 'static) -> Acquire
+where
+    F: Future<Output = Result<()>> + Send + 'static,
 {
     let store = MemoryProvider::builder().clock(SystemClock).build();
     let store = Hooked(store, Arc::new(move || Box::pin(before_renewal())));

@@ -9,6 +9,9 @@ use crate::holding::hold::Hold;
 use crate::loss::{AtRisk, Loss};
 use crate::observe::{EventKind, HoldOutcome};
 
+/// A renewal that takes this long to fail may have run into one of the backend's own timeouts.
+const SLOW_FAILURE: Duration = Duration::from_millis(500);
+
 /// Reports the failure of the renewal that `began` at this time, and returns its caller's error.
 ///
 /// A failure leaves the outcome unknown and does not lose the lock (guarantee G3), unless it
@@ -56,12 +59,19 @@ pub(super) struct Failing {
     longest_wait: Duration,
     /// The last error, except for timeouts of the last retries, which are misleadingly short.
     telling: Error,
+    leaves_home: bool,
 }
 
 impl Failing {
     fn new(since: Moment, cause: &Error) -> Self {
         let risk = AtRisk { failures: 0, cause: cause.clone() };
-        Self { risk, since, longest_wait: Duration::ZERO, telling: cause.clone() }
+        Self {
+            risk,
+            since,
+            longest_wait: Duration::ZERO,
+            telling: cause.clone(),
+            leaves_home: false,
+        }
     }
 
     fn add(&mut self, cause: &Error, waited: Duration, is_timeout: bool) {
@@ -72,6 +82,14 @@ impl Failing {
             self.telling = cause.clone();
         }
         self.record_wait(waited);
+
+        let has_hung = is_timeout || waited >= SLOW_FAILURE && !cause.is_disconnected();
+        self.leaves_home = has_hung && !self.leaves_home;
+    }
+
+    /// Returns whether it is the background runtime's [turn](super::home) to send the retry.
+    pub(super) fn leaves_home(&self) -> bool {
+        self.leaves_home
     }
 
     /// Records how long one of the renewals was awaited.
@@ -85,7 +103,7 @@ impl Failing {
 
     /// Returns why the renewals failed, with a summary of the series.
     pub(super) fn cause(&self, now: Moment) -> Error {
-        let Self { risk: AtRisk { failures, .. }, since, longest_wait, telling: cause } = self;
+        let Self { risk: AtRisk { failures, .. }, since, longest_wait, telling: cause, .. } = self;
         if *failures == 1 {
             return cause.clone();
         }

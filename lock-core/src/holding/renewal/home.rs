@@ -6,7 +6,8 @@
 //! the password may have been rotated, or the link may have become too slow to connect.
 //!
 //! If the home is blocked, crowded, idle or gone, the request is sent from the background runtime.
-//! So is every second retry, because a home that responds may still be unable to finish a request.
+//! A home that responds may still be unable to finish a request, so while requests hang, the two
+//! runtimes take turns. A refused or closed connection is no reason to leave.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -15,27 +16,31 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
+use super::failure::Failing;
+use super::threads::Threads;
 use crate::__private::log::relayed;
-use crate::__private::{is_in_background, spawn_may_block, spawn_on};
+use crate::__private::{is_in_background, spawn, spawn_on};
 use crate::__transport::Allowance;
 use crate::backend::caught;
 use crate::error::{Error, ErrorKind, Result};
 use crate::holding::hold::Hold;
 use crate::mutex;
 
-/// Finds out whether a runtime that has acquired locks is responding.
+/// What the renewals of one client and home share.
 #[derive(Default)]
-pub(super) struct Pings {
-    /// When the latest ping was spawned there, and whether it has run.
-    latest: Mutex<Option<(Instant, watch::Receiver<bool>)>>,
+pub(super) struct Senders {
+    /// When the latest ping was spawned on the home, and whether it has run.
+    ping: Mutex<Option<(Instant, watch::Receiver<bool>)>>,
+    /// Runs the requests that do not go there.
+    threads: Threads,
 }
 
-impl Pings {
-    /// Returns whether the runtime runs a task in time. All requests share an unanswered ping, so
+impl Senders {
+    /// Returns whether the home runs a task in time. All requests share an unanswered ping, so
     /// only the first ones wait for a runtime that stays blocked.
-    async fn is_answered(&self, home: &Handle, patience: Duration) -> bool {
+    async fn is_responding(&self, home: &Handle, patience: Duration) -> bool {
         let (sent, mut has_run) = {
-            let mut ping = mutex::lock(&self.latest);
+            let mut ping = mutex::lock(&self.ping);
             ping.take_if(|(_, has_run)| *has_run.borrow());
             ping.get_or_insert_with(|| send_ping(home)).clone()
         };
@@ -59,35 +64,36 @@ pub(super) fn send<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'st
     timeout: Duration,
     request: F,
 ) -> impl Future<Output = Result<T>> + Send + 'static + use<T, F> {
-    let pings = is_in_background().then(|| hold.renewal_queues.pings(&hold.bound)).flatten();
+    let senders = is_in_background().then(|| hold.renewal_queues.senders(&hold.bound)).flatten();
     let home = hold.bound.runtime.clone();
-    let failures = hold.state().renewal().at_risk().map_or(0, |risk| risk.failures);
+    let leaves_home = hold.state().renewal().failing.as_ref().is_some_and(Failing::leaves_home);
 
     async move {
-        let Some(pings) = pings else { return request.await };
-        let goes_home = failures.is_multiple_of(2) && pings.is_answered(&home, timeout / 4).await;
-        send_in_task(goes_home.then_some(home), Box::pin(request)).await
+        let Some(senders) = senders else { return request.await };
+        let goes_home = !leaves_home && senders.is_responding(&home, timeout / 4).await;
+        send_in_task(&senders.threads, goes_home.then_some(home), Box::pin(request)).await
     }
 }
 
 /// Runs the request in a task, which ends when the returned future is dropped.
 async fn send_in_task<T: Send + 'static>(
+    threads: &Threads,
     home: Option<Handle>,
     request: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
     let (mut sender, response) = oneshot::channel();
     let request = Allowance::inherit(caught(request));
-    let task = async move {
+    let task = relayed(async move {
         tokio::select! {
             biased;
             () = sender.closed() => {}
             response = request => drop(sender.send(response)),
         }
-    };
+    });
 
     match home {
-        Some(home) => spawn_on(&home, relayed(task)),
-        None => spawn_may_block(task),
+        Some(home) => spawn_on(&home, task),
+        None => spawn(threads.clone().run(Box::pin(task))),
     };
 
     // After a disconnection, the request is sent again at once.

@@ -43,6 +43,7 @@ mod lingering;
 mod queue;
 mod single;
 mod state;
+mod threads;
 mod timer;
 mod watchdog;
 

@@ -9,7 +9,7 @@ use foldhash::HashMap;
 use tokio::runtime::{self, Handle, RuntimeFlavor};
 use tokio::sync::Notify;
 
-use super::home::Pings;
+use super::home::Senders;
 use super::queue::{Due, RenewalQueue};
 use super::watchdog;
 use crate::__private::{background, spawn_on};
@@ -56,7 +56,7 @@ struct Shared {
     home: runtime::Id,
     /// Whether another thread of the home could take over from one that is blocked.
     has_workers: bool,
-    pings: Arc<Pings>,
+    senders: Arc<Senders>,
     /// The runtime that runs the timer and the renewals that it starts, unless the home does.
     background: Option<Handle>,
     /// Whether a task that the watchdog has spawned has yet to run.
@@ -121,10 +121,10 @@ impl RenewalQueues {
         }
     }
 
-    /// Returns the pings of the runtime that has acquired a lock, if it has a queue.
-    pub(super) fn pings(&self, bound: &Bound) -> Option<Arc<Pings>> {
+    /// Returns the senders of a lock's renewals, if the runtime that acquired it has a queue.
+    pub(super) fn senders(&self, bound: &Bound) -> Option<Arc<Senders>> {
         let queues = mutex::lock(&self.by_runtime);
-        queues.get(&bound.runtime.id()).map(|queue| Arc::clone(&queue.shared.pings))
+        queues.get(&bound.runtime.id()).map(|queue| Arc::clone(&queue.shared.senders))
     }
 
     /// Wakes an idle worker of each runtime. If the timer runs there too, that worker starts the
@@ -165,7 +165,7 @@ impl TimedQueue {
         let shared = Shared {
             home: bound.runtime.id(),
             has_workers: bound.runtime.runtime_flavor() == RuntimeFlavor::MultiThread,
-            pings: Arc::default(),
+            senders: Arc::default(),
             background: clock.__is_system().then(background).flatten(),
             is_nudged: AtomicBool::new(false),
             clock,
