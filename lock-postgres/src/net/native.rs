@@ -1,7 +1,10 @@
 //! The built-in driver: tokio-postgres in a deadpool pool.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -241,15 +244,12 @@ impl<M: Kind<Type: Sync>> Native<M> {
     async fn run(&self, sql: &str, arguments: &[Argument<'_>], prepare: bool) -> Result<Vec<Row>> {
         let connection = self.connection()?;
         let client = M::client(connection);
-        let rows = async {
-            if !prepare {
-                return client.query_typed(sql, arguments).await;
-            }
-            let (values, types): (Vec<_>, Vec<_>) = arguments.iter().cloned().unzip();
-            client.query(&client.prepare_typed_cached(sql, &types).await?, &values).await
+        let rows = match prepare {
+            true => query_cached(client, sql, arguments).await,
+            false => client.query_typed(sql, arguments).await,
         };
 
-        match rows.await.map_err(translate) {
+        match rows.map_err(translate) {
             Ok(rows) => Ok(rows.into_iter().map(Row::Native).collect()),
             Err(error) if error.is_denied() => {
                 Err(self.pool.pool.manager().after_denial(connection, error).await)
@@ -257,6 +257,24 @@ impl<M: Kind<Type: Sync>> Native<M> {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Runs a prepared statement. The first call is sent unprepared, in the same round trip as the
+/// request that prepares the statement for later calls.
+async fn query_cached(
+    client: &ClientWrapper,
+    sql: &str,
+    arguments: &[Argument<'_>],
+) -> Result<Vec<tokio_postgres::Row>, tokio_postgres::Error> {
+    let (values, types): (Vec<_>, Vec<_>) = arguments.iter().cloned().unzip();
+    let mut statement = pin!(client.prepare_typed_cached(sql, &types));
+    if let Poll::Ready(cached) = poll_fn(|cx| Poll::Ready(statement.as_mut().poll(cx))).await {
+        return client.query(&cached?, &values).await;
+    }
+
+    // Only the call's result says whether it took effect. The next call can prepare again.
+    let (_, rows) = tokio::join!(statement, client.query_typed(sql, arguments));
+    rows
 }
 
 #[async_trait]

@@ -28,6 +28,7 @@ mod open_transactions;
 mod outages;
 mod planted_bugs;
 mod quorum;
+mod round_trips;
 mod settings;
 mod stopped;
 #[path = "../support/mod.rs"]

@@ -214,15 +214,20 @@ async fn contents_stay_out_of_the_drivers_log() {
         Key::connect(PostgresConfig::new(database.config()).migrate(true), "logged key").await;
     log::set_logger(&LOG).unwrap();
     log::set_max_level(log::LevelFilter::Trace);
-    key.write(None, 1).await;
-    key.read().await.unwrap();
+    // The driver logs arguments only once a statement is prepared, so each one runs twice.
+    for (from, to) in [(None, 1), (Some(1), 2)] {
+        key.write(from, to).await;
+        key.read().await.unwrap();
+    }
 
     // A single request, and a batch of renewals.
     let provider = PostgresProvider::connect(PostgresConfig::new(database.config())).await.unwrap();
     let owner = OwnerToken::mint().unwrap();
     let claim = Claim::new(LockKey::new("logged key 2").unwrap(), owner, Ttl::MIN);
-    let _ = provider.lock(claim.clone()).try_acquire().await.unwrap();
-    provider.renew_batch(&[claim]).await.unwrap();
+    for _ in 0..2 {
+        let _ = provider.lock(claim.clone()).try_acquire().await.unwrap();
+        provider.renew_batch(std::slice::from_ref(&claim)).await.unwrap();
+    }
 
     log::set_max_level(log::LevelFilter::Off);
     let text = LOG.0.lock().unwrap().clone();
