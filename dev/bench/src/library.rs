@@ -6,10 +6,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use deadpool_postgres::tokio_postgres::NoTls;
 use leasehold::mysql::mysql_async::prelude::Queryable as _;
 use leasehold::mysql::mysql_async::{self, OptsBuilder, PoolConstraints, PoolOpts};
+use leasehold::recipes::{LockSet, SetGuard};
 use leasehold::{Fairness, LockClient, LockGuard};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,7 @@ pub(crate) enum Library {
     /// leasehold with shared locks.
     Reader,
     Rslock,
+    Redissun,
     AdvisoryLock,
     GetLock,
     Flock,
@@ -41,9 +43,24 @@ pub(crate) enum Library {
     },
 }
 
+/// What a task acquires in one turn. Only leasehold and redissun have more than exclusive locks.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub(crate) enum Claim {
+    Exclusive,
+    Shared,
+    /// `count` of the `limit` permits of a semaphore.
+    Permits {
+        limit: u32,
+        count: u32,
+    },
+    /// This many exclusive locks, all or none.
+    Set(u32),
+}
+
 pub(crate) enum Client {
     Leasehold(LockClient, Library),
     Rslock(rslock::LockManager),
+    Redissun(redissun::Client),
     AdvisoryLock(deadpool_postgres::Pool),
     GetLock(mysql_async::Pool),
     Flock(PathBuf),
@@ -54,7 +71,11 @@ pub(crate) enum Client {
 
 pub(crate) enum Guard {
     Leasehold(LockGuard),
+    LeaseholdSet(SetGuard),
     Rslock(rslock::LockGuard),
+    Redissun(redissun::LockGuard),
+    RedissunPermits(redissun::Permits),
+    RedissunSet(redissun::MultiLockGuard),
     AdvisoryLock(Box<deadpool_postgres::Object>, i64),
     GetLock(mysql_async::Conn, String),
     Flock(File),
@@ -82,14 +103,14 @@ impl Client {
         let location = plain.split_once("://").map_or(plain, |(_, location)| location);
         Ok(match library {
             Library::Leasehold | Library::Racing | Library::Reader => {
-                let registry = leasehold::registry();
-                #[cfg(feature = "etcd")]
-                let registry = registry.replacing(lock_etcd::factory());
-                Self::Leasehold(registry.connect(url).await?, library)
+                Self::Leasehold(leasehold::connect(url).await?, library)
             }
             Library::Rslock => {
                 let urls = location.split(',').map(|host| format!("redis://{host}"));
                 Self::Rslock(rslock::LockManager::new(urls.collect()))
+            }
+            Library::Redissun => {
+                Self::Redissun(redissun::Client::builder().url(plain).build().await?)
             }
             Library::AdvisoryLock => {
                 let manager = deadpool_postgres::Manager::new(plain.parse()?, NoTls);
@@ -113,8 +134,47 @@ impl Client {
         })
     }
 
-    /// Waits until the lock is held.
-    pub(crate) async fn acquire(&self, key: &Key) -> Result<Guard> {
+    /// Creates a semaphore, if the library needs that and it does not exist yet.
+    pub(crate) async fn prepare(&self, key: &Key, claim: Claim) -> Result<()> {
+        if let (Self::Redissun(client), Claim::Permits { limit, .. }) = (self, claim) {
+            client.semaphore(key.name.as_str()).try_set_permits(limit.into()).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the claim is held.
+    pub(crate) async fn acquire(&self, key: &Key, claim: Claim) -> Result<Guard> {
+        let name = key.name.as_str();
+        let parts = |count| (0..count).map(|part| format!("{name}/{part}"));
+        Ok(match (self, claim) {
+            (_, Claim::Exclusive) => self.lock(key).await?,
+            (Self::Leasehold(locks, _), Claim::Shared) => {
+                Guard::Leasehold(locks.lock(name).shared().acquire().await?)
+            }
+            (Self::Leasehold(locks, _), Claim::Permits { limit, count: 1 }) => {
+                Guard::Leasehold(locks.semaphore(name, limit).acquire().await?)
+            }
+            (Self::Leasehold(locks, _), Claim::Permits { limit, count }) => {
+                Guard::LeaseholdSet(LockSet::permits(locks, name, limit, count).acquire().await?)
+            }
+            (Self::Leasehold(locks, _), Claim::Set(count)) => {
+                Guard::LeaseholdSet(LockSet::new(locks, parts(count)).acquire().await?)
+            }
+            (Self::Redissun(client), Claim::Shared) => {
+                Guard::Redissun(client.rw_lock(name).read().await?)
+            }
+            (Self::Redissun(client), Claim::Permits { count, .. }) => {
+                Guard::RedissunPermits(client.semaphore(name).acquire(count.into()).await?)
+            }
+            (Self::Redissun(client), Claim::Set(count)) => {
+                let set = client.multi_lock(parts(count).map(|part| client.fenced_lock(part)))?;
+                Guard::RedissunSet(set.lock().await?)
+            }
+            _ => bail!("this rival has only exclusive locks"),
+        })
+    }
+
+    async fn lock(&self, key: &Key) -> Result<Guard> {
         let Key { number, name } = key;
         Ok(match self {
             Self::Leasehold(locks, library) => {
@@ -127,6 +187,9 @@ impl Client {
                 Guard::Leasehold(lock.acquire().await?)
             }
             Self::Rslock(manager) => Guard::Rslock(manager.acquire(name.as_bytes(), TTL).await?),
+            Self::Redissun(client) => {
+                Guard::Redissun(client.fenced_lock(name.as_str()).lock().await?)
+            }
             Self::AdvisoryLock(pool) => {
                 let connection = pool.get().await?;
                 let id = i64::from(*number);
@@ -163,15 +226,22 @@ impl Client {
 
 impl Guard {
     pub(crate) fn fencing_token(&self) -> Option<u64> {
-        let Self::Leasehold(guard) = self else { return None };
-        guard.fencing_token().map(|token| token.as_u64())
+        match self {
+            Self::Leasehold(guard) => guard.fencing_token().map(|token| token.as_u64()),
+            Self::Redissun(guard) => guard.fencing_token(),
+            _ => None,
+        }
     }
 
     /// Releases the lock, and fails if the library reports that it was lost.
     pub(crate) async fn release(self) -> Result<()> {
         match self {
             Self::Leasehold(guard) => guard.release().await?,
+            Self::LeaseholdSet(guard) => guard.release().await?,
             Self::Rslock(guard) => guard.release().await,
+            Self::Redissun(guard) => guard.unlock().await?,
+            Self::RedissunPermits(permits) => permits.release().await?,
+            Self::RedissunSet(guard) => guard.unlock().await?,
             Self::AdvisoryLock(connection, id) => {
                 let unlock = connection.prepare_cached("SELECT pg_advisory_unlock($1)").await?;
                 let was_held: bool = connection.query_one(&unlock, &[&id]).await?.try_get(0)?;

@@ -13,6 +13,7 @@ mod one_key;
 mod process;
 mod relay;
 mod scenario;
+mod semaphore;
 mod stats;
 mod store;
 mod table;
@@ -34,6 +35,12 @@ Without a command, compares each store with its fastest rival. A filter is a sto
 `loopback` or `1ms`.
 
 commands:
+  redissun [FILTER...]
+                   compares Redis with redissun; also takes `readers`, `permits` and `sets`
+  semaphore [WORD...]
+                   how well a semaphore is used over a slow link. A word is a store, a test (`busy`,
+                   `waiters`, `newcomers`), clients and tasks (`4x50`), `permits=50`, `delay=20` or
+                   `hold=400`, with times in ms
   one-key          how PostgreSQL slows down with the readers and processes of one key
   turns            turns per second on one key of MySQL and SQLite, and what each costs
   instructions     client instructions per cycle on memory:// and Redis, counted by callgrind
@@ -89,6 +96,8 @@ fn main() -> Result<()> {
         }
     }
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["redissun", ref filters @ ..] => table::run(&options, store::REDISSUN, filters),
+        ["semaphore", ref words @ ..] => semaphore::run(&options, words),
         ["one-key"] => one_key::run(&options),
         ["turns"] => turns::run(&options),
         ["instructions"] => instructions::run(&options),
@@ -103,6 +112,6 @@ fn main() -> Result<()> {
         ["worker", job] => worker::run(&serde_json::from_str(job)?),
         ["cycles", "leasehold", url, count] => instructions::leasehold_cycles(url, count.parse()?),
         ["cycles", "rslock", url, count] => instructions::rslock_cycles(url, count.parse()?),
-        ref filters => table::run(&options, filters),
+        ref filters => table::run(&options, store::ALL, filters),
     }
 }

@@ -32,7 +32,7 @@ const READERS: Growth = Growth {
     start: |program, url, readers| {
         let mut worker = Worker::start(program, Library::Reader, url)?;
         for _ in 0..readers {
-            worker.call(Order::Acquire)?;
+            worker.call(Order::Acquire(0))?;
         }
         Ok(vec![worker])
     },

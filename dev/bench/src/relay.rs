@@ -15,24 +15,41 @@ use anyhow::Result;
 
 use crate::stats::median;
 
-const DELAY: Duration = Duration::from_millis(1);
 const HOST: &str = "127.0.0.1:";
 
 static REQUESTS: AtomicU32 = AtomicU32::new(0);
 
-/// Counts the messages that clients have sent through any relay.
+/// How a relay treats its connections.
+#[derive(Clone, Copy)]
+pub(crate) struct Link {
+    pub(crate) delay: Duration,
+    /// Bytes that occur once in each request of a protocol that can send several at a time.
+    /// Without them, each read from a client counts as one request.
+    pub(crate) request_mark: Option<&'static [u8]>,
+}
+
+impl Link {
+    pub(crate) const USUAL: Self = Self { delay: Duration::from_millis(1), request_mark: None };
+
+    fn requests_in(self, chunk: &[u8]) -> u32 {
+        let count = |mark: &[u8]| chunk.windows(mark.len()).map(|at| u32::from(at == mark)).sum();
+        self.request_mark.map_or(1, count)
+    }
+}
+
+/// Counts the requests that clients have sent through any relay.
 pub(crate) fn requests() -> u32 {
     REQUESTS.load(Ordering::Relaxed)
 }
 
 /// Starts a relay for every server in a URL, and returns the URL that goes through them.
-pub(crate) fn reroute(url: &str) -> Result<String> {
+pub(crate) fn reroute(url: &str, link: Link) -> Result<String> {
     let mut parts = url.split(HOST);
     let mut rerouted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let digits = part.bytes().take_while(u8::is_ascii_digit).count();
         let (port, rest) = part.split_at(digits);
-        rerouted += &format!("{HOST}{}{rest}", start(port.parse()?)?);
+        rerouted += &format!("{HOST}{}{rest}", start(port.parse()?, link)?);
     }
     Ok(rerouted)
 }
@@ -51,7 +68,7 @@ pub(crate) fn round_trips() -> Result<[f64; 2]> {
         }
         Ok(median(times))
     };
-    Ok([measure(port)?, measure(start(port)?)?])
+    Ok([measure(port)?, measure(start(port, Link::USUAL)?)?])
 }
 
 /// Listens on a free port until this process exits, with a thread for each connection.
@@ -66,7 +83,7 @@ fn serve(handle: impl Fn(TcpStream) -> io::Result<()> + Copy + Send + 'static) -
     Ok(port)
 }
 
-fn start(server_port: u16) -> Result<u16> {
+fn start(server_port: u16, link: Link) -> Result<u16> {
     serve(move |client| {
         let server = TcpStream::connect((Ipv4Addr::LOCALHOST, server_port))?;
         server.set_nodelay(true)?;
@@ -77,7 +94,7 @@ fn start(server_port: u16) -> Result<u16> {
         thread::scope(|scope| {
             scope.spawn(move || {
                 for_each_chunk(server, |chunk| {
-                    sender.send((Instant::now() + DELAY, chunk.to_vec())).is_ok()
+                    sender.send((Instant::now() + link.delay, chunk.to_vec())).is_ok()
                 });
             });
             scope.spawn(move || {
@@ -92,7 +109,7 @@ fn start(server_port: u16) -> Result<u16> {
                 client.shutdown(Shutdown::Both)
             });
             for_each_chunk(client, |chunk| {
-                REQUESTS.fetch_add(1, Ordering::Relaxed);
+                REQUESTS.fetch_add(link.requests_in(chunk), Ordering::Relaxed);
                 write(server, chunk)
             });
             server.shutdown(Shutdown::Both)

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
+use crate::library::Claim;
 use crate::stats::{Unit, jain, median};
 use crate::team::{self, Worker};
 use crate::turn::{Turn, after, longest_wait, most_holds_waited, seconds, span, verify};
@@ -125,6 +126,43 @@ const REPLICAS: Scenario = Scenario {
     },
 };
 
+/// The comparison with redissun, which also has readers, permits and sets.
+pub(crate) const EVERY_CLAIM: [&Scenario; 14] = [
+    &LATENCY,
+    &THROUGHPUT,
+    &CONTENDED,
+    &HANDOFF,
+    &CONTENTION,
+    &alone("readers", "Cycle, 1 reader", Claim::Shared),
+    &crowd("readers", "Cycles/s, 2 × 8 readers", (2, 8), Claim::Shared, 0),
+    &alone("permits", "Cycle, 1 permit", one_of(4)),
+    &crowd("permits", "Cycles/s, 2 × 8 tasks, 4 permits", (2, 8), one_of(4), 0),
+    &crowd("permits", "Cycles/s, 1 × 64 tasks, 100 permits", (1, 64), one_of(100), 0),
+    &crowd("permits", "Holds of 10 ms/s, 1 × 200 tasks, 50 permits", (1, 200), one_of(50), 10),
+    &crowd("permits", "Holds of 10 ms/s, 4 × 50 tasks, 50 permits", (4, 50), one_of(50), 10),
+    &alone("sets", "Cycle, 3 permits at once", Claim::Permits { limit: 8, count: 3 }),
+    &alone("sets", "Cycle, 3 keys at once", Claim::Set(3)),
+];
+
+pub(crate) const fn one_of(limit: u32) -> Claim {
+    Claim::Permits { limit, count: 1 }
+}
+
+const fn alone(name: &'static str, title: &'static str, claim: Claim) -> Scenario {
+    Scenario { name, title, load: Load { claim, ..Load::ALONE }, ..LATENCY }
+}
+
+const fn crowd(
+    name: &'static str,
+    title: &'static str,
+    (processes, tasks): (u32, u32),
+    claim: Claim,
+    hold_ms: u64,
+) -> Scenario {
+    let load = Load { tasks, claim, hold_ms, ..CONTENDED.load };
+    Scenario { name, title, processes, load, ..CONTENDED }
+}
+
 impl Scenario {
     /// Whether only one task runs, so that client and server are never busy at the same time.
     pub(crate) fn is_sequential(&self) -> bool {
@@ -149,9 +187,9 @@ impl Scenario {
 fn handoff(scenario: &Scenario, team: &mut [Worker], wait_ms: Range<u64>) -> Result<Sample> {
     let start = Instant::now();
     let mut turns = Vec::new();
-    team[0].call(Order::Acquire)?;
+    team[0].call(Order::Acquire(0))?;
     while turns.len() < 3 || start.elapsed() < scenario.window {
-        team[1].send(Order::Acquire)?;
+        team[1].send(Order::Acquire(0))?;
         // Random, so that the release is not in step with a waiter that polls.
         sleep(Duration::from_millis(fastrand::u64(wait_ms.clone())));
         team[0].send(Order::Release)?;

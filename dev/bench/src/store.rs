@@ -107,6 +107,16 @@ pub(crate) const ALL: &[Store] = &[
     },
 ];
 
+/// Has its own command, since it would double the time of the main table.
+pub(crate) const REDISSUN: &[Store] = &[Store {
+    name: "redis",
+    title: "Redis",
+    rival: ("redissun", Library::Redissun),
+    rows: &scenario::EVERY_CLAIM,
+    reach: Reach::Network,
+    start: start_redis,
+}];
+
 pub(crate) fn start_redis() -> Server {
     let server = redis::Server::start();
     Server { url: server.url(), version: redis_version(&server), _running: Box::new(server) }
@@ -139,8 +149,7 @@ pub(crate) fn start_mysql() -> Server {
     Server { url, version: Some(format!("{product} {version}")), _running: Box::new(server) }
 }
 
-#[cfg(feature = "etcd")]
-fn start_etcd() -> Server {
+pub(crate) fn start_etcd() -> Server {
     use lock_harness::etcd::{Cluster, Options};
 
     let cluster = Cluster::with(Options { fsync: true, ..Options::default() });

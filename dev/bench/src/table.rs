@@ -6,9 +6,10 @@ use anyhow::{Result, ensure};
 
 use crate::library::Library;
 use crate::machine::{OneCore, hardware};
+use crate::relay::Link;
 use crate::scenario::{self, Sample, Scenario};
 use crate::stats::{Unit, median, rounded};
-use crate::store::{self, Reach, Store};
+use crate::store::{Reach, Store};
 use crate::{Options, relay, team};
 
 const LOOPBACK: &str = "loopback";
@@ -18,8 +19,8 @@ const NETWORKS: [&str; 2] = [LOOPBACK, DELAYED];
 /// Every contender's rounds on one network: this build, the baseline if any, and the rival.
 type Rounds = Vec<Vec<Sample>>;
 
-pub(crate) fn run(options: &Options, filters: &[&str]) -> Result<()> {
-    let rows = select(filters)?;
+pub(crate) fn run(options: &Options, stores: &'static [Store], filters: &[&str]) -> Result<()> {
+    let rows = select(stores, filters)?;
     let mut versions = BTreeSet::new();
     let mut changes = Vec::new();
     let mut failures = 0;
@@ -51,9 +52,13 @@ pub(crate) fn run(options: &Options, filters: &[&str]) -> Result<()> {
 }
 
 /// Returns the rows that match the filters. Filters of the same kind are alternatives.
-fn select(filters: &[&str]) -> Result<Vec<(&'static Store, &'static Scenario)>> {
-    let stores: Vec<_> = store::ALL.iter().map(|store| store.name).collect();
-    let scenarios = scenario::ALL.map(|scenario| scenario.name);
+fn select(
+    all: &'static [Store],
+    filters: &[&str],
+) -> Result<Vec<(&'static Store, &'static Scenario)>> {
+    let stores: Vec<_> = all.iter().map(|store| store.name).collect();
+    let scenarios = all.iter().flat_map(|store| store.rows).chain(&scenario::ALL);
+    let scenarios = Vec::from_iter(BTreeSet::from_iter(scenarios.map(|scenario| scenario.name)));
     let known = [&stores[..], &scenarios, &NETWORKS].concat();
     for filter in filters {
         let known_list = known.join(", ");
@@ -61,8 +66,10 @@ fn select(filters: &[&str]) -> Result<Vec<(&'static Store, &'static Scenario)>> 
     }
     let names_a_scenario = scenarios.iter().any(|name| filters.contains(name));
     let mut rows = Vec::new();
-    for store in store::ALL.iter().filter(|store| allows(filters, &stores, store.name)) {
-        for &scenario in if names_a_scenario { &scenario::ALL } else { store.rows } {
+    for store in all.iter().filter(|store| allows(filters, &stores, store.name)) {
+        let is_row = |name| store.rows.iter().any(|row| row.name == name);
+        let others = scenario::ALL.into_iter().filter(|one| names_a_scenario && !is_row(one.name));
+        for scenario in store.rows.iter().copied().chain(others) {
             if allows(filters, &scenarios, scenario.name)
                 && (scenario.processes == 1 || store.reach != Reach::Process)
                 && NETWORKS.iter().any(|network| runs_on(filters, store, network))
@@ -101,7 +108,7 @@ fn measure(
         let mut teams = Vec::new();
         for ((program, library), server) in &contenders {
             let url = server.url.clone();
-            let url = if network == DELAYED { relay::reroute(&url)? } else { url };
+            let url = if network == DELAYED { relay::reroute(&url, Link::USUAL)? } else { url };
             let mut team = team::start(scenario.processes, program, *library, &url)?;
             scenario.warm_up(&mut team)?;
             teams.push(team);
@@ -146,21 +153,22 @@ fn row(title: &str, scenario: &Scenario, networks: &[Option<Rounds>], other: usi
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store;
 
     fn names(filters: &[&str]) -> Vec<(&'static str, &'static str)> {
-        let rows = select(filters).unwrap();
+        let rows = select(store::ALL, filters).unwrap();
         rows.iter().map(|(store, scenario)| (store.name, scenario.name)).collect()
     }
 
     #[test]
     fn a_named_scenario_runs_even_where_it_is_not_a_default_row() {
-        assert_eq!(names(&["sqlite"]), [("sqlite", "latency")]);
+        assert_eq!(names(&["sqlite"]), [("sqlite", "latency"), ("sqlite", "contended")]);
         assert_eq!(names(&["sqlite", "memory", "handoff"]), [("sqlite", "handoff")]);
     }
 
     #[test]
     fn rejects_unknown_filters_and_empty_selections() {
-        assert!(select(&["redis", "rediss"]).is_err());
-        assert!(select(&["memory", "1ms"]).is_err());
+        assert!(select(store::ALL, &["redis", "rediss"]).is_err());
+        assert!(select(store::ALL, &["memory", "1ms"]).is_err());
     }
 }

@@ -6,8 +6,8 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::library::Library;
-use crate::turn::{Turn, verify};
+use crate::library::{Claim, Library};
+use crate::turn::{Turn, verify, verify_limit};
 use crate::worker::{Job, Load, Order};
 
 /// A worker process, which is killed on drop.
@@ -63,16 +63,32 @@ pub(crate) fn start(size: u32, program: &Path, library: Library, url: &str) -> R
     (0..size).map(|_| Worker::start(program, library, url)).collect()
 }
 
-/// Runs a load in all workers concurrently, and verifies mutual exclusion and fencing.
+/// Runs a load in all workers concurrently, and verifies the turns.
 pub(crate) fn run(team: &mut [Worker], load: Load) -> Result<Vec<Turn>> {
-    for (worker, index) in team.iter_mut().zip(0..) {
-        worker.send(Order::Run(Load { first_task: index * load.tasks, ..load }))?;
+    send(team, load, Order::Run)?;
+    let mut turns = receive(team)?;
+    match load.claim {
+        Claim::Exclusive | Claim::Set(_) => verify(&mut turns)?,
+        Claim::Permits { limit, count } => verify_limit(&turns, limit / count)?,
+        Claim::Shared => {}
     }
+    Ok(turns)
+}
+
+/// Gives every worker an order for the load, with its own task numbers.
+pub(crate) fn send(team: &mut [Worker], load: Load, order: impl Fn(Load) -> Order) -> Result<()> {
+    for (worker, index) in team.iter_mut().zip(0..) {
+        worker.send(order(Load { first_task: index * load.tasks, ..load }))?;
+    }
+    Ok(())
+}
+
+/// Waits for the turns of all workers.
+pub(crate) fn receive(team: &mut [Worker]) -> Result<Vec<Turn>> {
     let mut turns = Vec::new();
     for worker in team {
         turns.append(&mut worker.receive()?);
     }
-    verify(&mut turns)?;
     Ok(turns)
 }
 

@@ -18,6 +18,11 @@ pub(crate) fn after(delay: Duration) -> u64 {
     now() + delay.as_secs() * 1_000_000_000 + u64::from(delay.subsec_nanos())
 }
 
+/// Returns the time left until a reading of [`now`].
+pub(crate) fn time_until(reading: u64) -> Duration {
+    Duration::from_nanos(reading.saturating_sub(now()))
+}
+
 /// Converts an interval between two readings of [`now`] to seconds.
 pub(crate) fn seconds(nanos: u64) -> f64 {
     nanos as f64 / 1e9
@@ -37,6 +42,9 @@ pub(crate) struct Turn {
     /// After `release` returned.
     pub(crate) done: u64,
     pub(crate) token: Option<u64>,
+    /// Whether this only records an error, and has no times.
+    #[serde(default)]
+    pub(crate) has_failed: bool,
 }
 
 /// Sorts turns by key and time, and fails if two overlap or a fencing token did not increase.
@@ -50,6 +58,20 @@ pub(crate) fn verify(turns: &mut [Turn]) -> Result<()> {
         for (a, b) in tokens.clone().zip(tokens.skip(1)) {
             ensure!(a < b, "fencing token {b} was issued after {a}");
         }
+    }
+    Ok(())
+}
+
+/// Fails if more than `limit` turns overlap on one key.
+pub(crate) fn verify_limit(turns: &[Turn], limit: u32) -> Result<()> {
+    let changes =
+        turns.iter().flat_map(|turn| [(turn.key, turn.entered, 1), (turn.key, turn.left, -1)]);
+    let mut changes: Vec<_> = changes.collect();
+    changes.sort_unstable();
+    let mut holders = 0;
+    for (key, _, change) in changes {
+        holders += change;
+        ensure!(holders <= i64::from(limit), "more than {limit} tasks held key {key}");
     }
     Ok(())
 }
@@ -86,6 +108,13 @@ mod tests {
         assert!(verify(&mut [turn(0, 10, 20, None), turn(0, 19, 30, None)]).is_err());
         verify(&mut [turn(0, 20, 30, None), turn(0, 10, 20, None)]).unwrap();
         verify(&mut [turn(0, 10, 20, Some(1)), turn(1, 15, 30, Some(1))]).unwrap();
+    }
+
+    #[test]
+    fn rejects_more_holders_than_the_limit() {
+        let turns = |last| [turn(0, 10, 20, None), turn(0, 15, 30, None), turn(0, last, 40, None)];
+        assert!(verify_limit(&turns(19), 2).is_err());
+        verify_limit(&turns(20), 2).unwrap();
     }
 
     #[test]

@@ -10,6 +10,7 @@ use leasehold::mysql::mysql_async::prelude::Queryable as _;
 
 use crate::library::Library;
 use crate::machine::hardware;
+use crate::relay::Link;
 use crate::stats::{Unit, jain, median, rounded};
 use crate::store::{self, Server, Store};
 use crate::team::{self, Worker};
@@ -126,7 +127,8 @@ fn commits(url: &str) -> Result<u32> {
 /// Counts the requests with which readers of one process acquire and release a key on MySQL.
 fn requests_of_readers(options: &Options, program: &Path) -> Result<Vec<f64>> {
     let server = store::start_mysql();
-    let mut worker = Worker::start(program, Library::Reader, &relay::reroute(&server.url)?)?;
+    let mut worker =
+        Worker::start(program, Library::Reader, &relay::reroute(&server.url, Link::USUAL)?)?;
     let load =
         Load { tasks: READERS, is_contended: true, hold_ms: 200, max_turns: 1, ..Load::ALONE };
     let mut round = || {

@@ -3,15 +3,16 @@
 //! A baseline is an older build of this code, so changing the messages invalidates baselines. The
 //! scripts in `interop/` implement [`Order::Run`] too.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
-use crate::library::{Client, Guard, Key, Library};
-use crate::turn::{Turn, now};
+use crate::library::{Claim, Client, Guard, Key, Library};
+use crate::turn::{Turn, now, time_until};
 
 /// The worker's command-line argument.
 #[derive(Debug, Deserialize, Serialize)]
@@ -23,8 +24,13 @@ pub(crate) struct Job {
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) enum Order {
     Run(Load),
-    /// Acquires key 0 and keeps it.
-    Acquire,
+    /// Like `Run`, but the holds vary by half of their length, errors are recorded instead of
+    /// ending the run, and every task stops at `until`, even if it is waiting.
+    KeepBusy(Load),
+    /// Each task acquires once, and holds on until `until` or until this many tasks have entered.
+    Fill(Load, u32),
+    /// Acquires this key and keeps it.
+    Acquire(u32),
     /// Releases the lock that was acquired last.
     Release,
 }
@@ -35,8 +41,10 @@ pub(crate) struct Load {
     pub(crate) tasks: u32,
     /// The number of the first task, so that the numbers are unique across processes.
     pub(crate) first_task: u32,
-    /// Whether all tasks use key 0, instead of one key each.
+    /// Whether all tasks use `common_key`, instead of one key each.
     pub(crate) is_contended: bool,
+    pub(crate) common_key: u32,
+    pub(crate) claim: Claim,
     pub(crate) hold_ms: u64,
     /// No task starts another turn after this reading of [`now`], or after `max_turns`.
     pub(crate) until: u64,
@@ -49,10 +57,16 @@ impl Load {
         tasks: 1,
         first_task: 0,
         is_contended: false,
+        common_key: 0,
+        claim: Claim::Exclusive,
         hold_ms: 0,
         until: u64::MAX,
         max_turns: 20_000,
     };
+
+    fn key(&self, task: u32) -> Key {
+        Key::new(if self.is_contended { self.common_key } else { task })
+    }
 }
 
 pub(crate) fn run(job: &Job) -> Result<()> {
@@ -63,11 +77,20 @@ pub(crate) fn run(job: &Job) -> Result<()> {
     println!("[]"); // ready
     for line in std::io::stdin().lines() {
         let turns = match serde_json::from_str(&line?)? {
-            Order::Run(load) => runtime.block_on(run_tasks(&client, load))?,
-            Order::Acquire => {
+            Order::Run(load) => runtime.block_on(async {
+                client.prepare(&load.key(load.first_task), load.claim).await?;
+                join(spawn(&client, load, take_turns)).await
+            })?,
+            Order::KeepBusy(load) => {
+                runtime.block_on(async { join(spawn(&client, load, keep_busy)).await })?
+            }
+            Order::Fill(load, enough) => runtime.block_on(fill(&client, load, enough))?,
+            Order::Acquire(key) => {
                 // In a task, as in `Run`: waking the main thread would add to the handoff time.
                 let client = Arc::clone(&client);
-                let task = runtime.spawn(async move { enter(&client, &Key::new(0), 0).await });
+                let task = runtime.spawn(async move {
+                    enter(&client, &Key::new(key), Claim::Exclusive, 0).await
+                });
                 held.push(runtime.block_on(task)??);
                 Vec::new()
             }
@@ -81,11 +104,19 @@ pub(crate) fn run(job: &Job) -> Result<()> {
     Ok(())
 }
 
-async fn run_tasks(client: &Arc<Client>, load: Load) -> Result<Vec<Turn>> {
-    let mut tasks = JoinSet::new();
-    for task in load.first_task..load.first_task + load.tasks {
-        tasks.spawn(take_turns(Arc::clone(client), load, task));
-    }
+fn spawn<F>(
+    client: &Arc<Client>,
+    load: Load,
+    work: impl Fn(Arc<Client>, Load, u32) -> F,
+) -> JoinSet<F::Output>
+where
+    F: Future<Output: Send + 'static> + Send + 'static,
+{
+    let tasks = load.first_task..load.first_task + load.tasks;
+    tasks.map(|task| work(Arc::clone(client), load, task)).collect()
+}
+
+async fn join(mut tasks: JoinSet<Result<Vec<Turn>>>) -> Result<Vec<Turn>> {
     let mut turns = Vec::new();
     while let Some(result) = tasks.join_next().await {
         turns.append(&mut result??);
@@ -94,16 +125,16 @@ async fn run_tasks(client: &Arc<Client>, load: Load) -> Result<Vec<Turn>> {
 }
 
 async fn take_turns(client: Arc<Client>, load: Load, task: u32) -> Result<Vec<Turn>> {
-    let key = Key::new(if load.is_contended { 0 } else { task });
+    let key = load.key(task);
     let hold = Duration::from_millis(load.hold_ms);
     let mut turns = Vec::new();
     loop {
-        let (guard, turn) = enter(&client, &key, task).await?;
+        let (guard, turn) = enter(&client, &key, load.claim, task).await?;
         match load.hold_ms {
             0 => {}
             // tokio's timer rounds up to the next millisecond, which would distort a short hold.
             1..=10 => tokio::task::spawn_blocking(move || std::thread::sleep(hold)).await?,
-            _ => tokio::time::sleep(hold).await,
+            _ => sleep(hold).await,
         }
         let turn = leave(guard, turn).await?;
         turns.push(turn);
@@ -113,9 +144,59 @@ async fn take_turns(client: Arc<Client>, load: Load, task: u32) -> Result<Vec<Tu
     }
 }
 
-async fn enter(client: &Client, key: &Key, task: u32) -> Result<(Guard, Turn)> {
+async fn keep_busy(client: Arc<Client>, load: Load, task: u32) -> Result<Vec<Turn>> {
+    let key = load.key(task);
+    let mut turns = Vec::new();
+    while now() < load.until {
+        match timeout(time_until(load.until), enter(&client, &key, load.claim, task)).await {
+            Ok(Ok((guard, turn))) => {
+                let hold = Duration::from_millis(load.hold_ms).mul_f64(0.5 + fastrand::f64());
+                sleep(hold.min(time_until(load.until))).await;
+                turns.push(Turn { left: now(), ..turn });
+                if let Ok(Err(error)) = timeout(time_until(load.until), guard.release()).await {
+                    turns.push(failed(&error));
+                }
+            }
+            Ok(Err(error)) => turns.push(failed(&error)),
+            Err(_) => break,
+        }
+    }
+    Ok(turns)
+}
+
+async fn fill(client: &Arc<Client>, load: Load, enough: u32) -> Result<Vec<Turn>> {
+    let mut tasks = spawn(client, load, |client, load, task| async move {
+        enter(&client, &load.key(task), load.claim, task).await
+    });
+    let mut held = Vec::new();
+    let mut turns = Vec::new();
+    while held.len() < enough as usize {
+        match timeout(time_until(load.until), tasks.join_next()).await {
+            Ok(Some(result)) => match result? {
+                Ok(entered) => held.push(entered),
+                Err(error) => turns.push(failed(&error)),
+            },
+            // Other processes may still be waiting.
+            Ok(None) | Err(_) => {
+                sleep(time_until(load.until)).await;
+                break;
+            }
+        }
+    }
+    turns.extend(held.iter().map(|&(_, turn)| Turn { left: now(), ..turn }));
+    Ok(turns)
+}
+
+/// Records an error, and prints it if it is the first.
+fn failed(error: &anyhow::Error) -> Turn {
+    static FIRST: Once = Once::new();
+    FIRST.call_once(|| eprintln!("warning: {error:#}"));
+    Turn { has_failed: true, ..Turn::default() }
+}
+
+async fn enter(client: &Client, key: &Key, claim: Claim, task: u32) -> Result<(Guard, Turn)> {
     let asked = now();
-    let guard = client.acquire(key).await?;
+    let guard = client.acquire(key, claim).await?;
     let entered = now();
     let token = guard.fencing_token();
     Ok((guard, Turn { key: key.number, task, asked, entered, token, ..Turn::default() }))
