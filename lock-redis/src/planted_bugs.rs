@@ -77,8 +77,10 @@ caught! {
         by t4_f1_a_batch_grants_above_a_raised_token;
     one_permit_too_many: "holders.count() < tonumber(limit)" => "holders.count() <= tonumber(limit)"
         by p1_no_more_permits_are_granted_than_the_limit;
-    key_expires_with_its_first_reader: "holders.left(-1) + 2" => "holders.left(0) + 2"
+    key_expires_with_its_first_reader: "holders.left('-1') + 2" => "holders.left('0') + 2"
         by m2_bm2_a_short_reader_cuts_no_long_one_short;
+    newest_permit_frees_the_key: "is_last and others_left <= 0" => "is_last"
+        by p2_each_claim_is_judged_by_its_own_limit;
     repeat_shortens_a_readers_lease: "tonumber(ARGV[2]), true)" => "tonumber(ARGV[2]))"
         by e2_f1_a_reader_that_asks_again_has_the_same_grant;
     renewal_in_another_mode: "not token or holders.mode ~= ARGV[3]" => "not token"

@@ -1,26 +1,28 @@
 //! The cost of locks in commands and connections, as counted by the server.
 
-use lock_core::LockClient;
+use lock_core::{Acquire, LockClient};
 use lock_harness::redis::Server;
 use lock_redis::{RedisOptions, RedisProvider};
 
 use crate::support::Connect as _;
 
-/// Returns the number of calls of each command that clients sent. The server also counts commands
-/// run inside scripts; those are excluded here and checked separately.
-fn sent_by_clients(server: &Server) -> Vec<(String, u64)> {
+/// Returns the number of calls of each command, including those that scripts ran.
+fn calls(server: &Server) -> Vec<(String, u64)> {
     let stats = server.command("INFO commandstats");
-    let mut sent: Vec<_> = stats
+    stats
         .lines()
         .filter_map(|line| line.strip_prefix("cmdstat_")?.split_once(":calls="))
         .map(|(name, rest)| (name.to_owned(), rest.split(',').next().unwrap().parse().unwrap()))
-        // Exclude the commands run by scripts and by the test itself.
-        .filter(|(name, _)| {
-            let inside = ["mget", "set", "del", "time", "exists", "zrange"];
-            let from_test = ["info", "config|resetstat"];
-            !inside.iter().chain(&from_test).any(|known| known == name)
-        })
-        .collect();
+        .collect()
+}
+
+/// Returns the number of calls of each command that clients sent. The commands that scripts ran
+/// are checked separately.
+fn sent_by_clients(server: &Server) -> Vec<(String, u64)> {
+    let inside = ["mget", "set", "del", "time", "exists", "zrange"];
+    let from_test = ["info", "config|resetstat"];
+    let mut sent = calls(server);
+    sent.retain(|(name, _)| !inside.iter().chain(&from_test).any(|known| known == name));
     sent.sort();
     sent
 }
@@ -52,6 +54,33 @@ async fn fenced_acquire_and_release_take_two_commands() {
     assert_eq!(server.calls("set"), 2 * cycles);
     assert_eq!(server.calls("del"), cycles);
     assert_eq!(server.calls("exists"), 0);
+}
+
+/// Returns how many commands the scripts run to acquire and release, once they are loaded.
+async fn commands_per_cycle(server: &Server, acquire: impl Fn() -> Acquire) -> u64 {
+    acquire().acquire().await.unwrap().release().await.unwrap();
+    server.command("CONFIG RESETSTAT");
+    acquire().acquire().await.unwrap().release().await.unwrap();
+
+    let outside = ["evalsha", "info", "config", "config|resetstat"];
+    let inside = calls(server).into_iter().filter(|(name, _)| !outside.contains(&name.as_str()));
+    inside.map(|(_, count)| count).sum()
+}
+
+#[tokio::test]
+async fn readers_and_permits_take_few_commands() {
+    let server = Server::start();
+    let locks = server.client().await;
+    let reader = || locks.lock("report").shared();
+    let permit = || locks.semaphore("exports", 3);
+    assert_eq!(commands_per_cycle(&server, reader).await, 13);
+    assert_eq!(commands_per_cycle(&server, permit).await, 13);
+
+    // Beside another holder, whose lease ends first.
+    reader().acquire().await.unwrap().forget();
+    permit().acquire().await.unwrap().forget();
+    assert_eq!(commands_per_cycle(&server, reader).await, 20);
+    assert_eq!(commands_per_cycle(&server, permit).await, 22);
 }
 
 #[tokio::test]

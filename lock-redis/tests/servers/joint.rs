@@ -1,6 +1,7 @@
 //! Readers and permits in Redis: their stored form, who they exclude, and what happens when data is
 //! deleted or memory runs out.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lock_core::backend::{Attempt, Claim, Limit, Mode, Release, Transfer};
@@ -122,6 +123,30 @@ async fn permit_expires_by_the_server_clock() {
     let left: u64 = reply.trim_start_matches(':').trim_end().parse().unwrap();
     assert!((30_000..=60_000).contains(&left), "{left} ms remain of a minute");
     guard.release().await.unwrap();
+}
+
+/// The script reads the seats in several steps.
+#[tokio::test]
+async fn a_permit_gets_the_lowest_seat_among_many() {
+    let server = Server::start();
+    let locks = server.client().await;
+    let acquire = || locks.semaphore("k", 120).ttl(MINUTE).acquire();
+    let mut permits = BTreeMap::new();
+    for seat in 0..120 {
+        let permit = acquire().await.unwrap();
+        assert_eq!(permit.seat(), Some(seat));
+        permits.insert(seat, permit);
+    }
+
+    let freed = [0, 15, 16, 47, 48, 111, 112, 119];
+    for seat in freed {
+        permits.remove(&seat).unwrap().release().await.unwrap();
+    }
+    for seat in freed {
+        let permit = acquire().await.unwrap();
+        assert_eq!(permit.seat(), Some(seat));
+        permits.insert(seat, permit);
+    }
 }
 
 /// Covers G5, B-M12.

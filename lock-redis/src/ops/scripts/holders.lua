@@ -24,13 +24,55 @@ local function is_joint(held)
   return held and string.find(held, '^\31[sp]')
 end
 
+-- Returns the lowest free seat, which is no larger than the `count` of live permits. Each seat that
+-- is read costs time, so the search takes growing steps and stops early.
+local function lowest_seat(count)
+  local first = 0
+  while true do
+    local seats = {}
+    for seat = first, math.max(first, math.min(2 * first + 15, count)) do
+      seats[#seats + 1] = string.format('%d', seat)
+    end
+    for place, owner in ipairs(call('HMGET', KEYS[6], unpack(seats))) do
+      if not owner then
+        return seats[place]
+      end
+    end
+    first = first + #seats
+  end
+end
+
+-- Removes an owner's lease, record and seat. Returns whether it had a record.
+local function remove_holder(owner, mode)
+  local record = mode == 'p' and call('HGET', KEYS[6], owner)
+  call('ZREM', KEYS[5], owner)
+  return call('HDEL', KEYS[6], owner, record and string.match(record, '^%d+ (%S+)') or '-') > 0
+end
+
+-- Makes the holders' data expire in `left` ms. Given a mode, also writes the lock's string.
+local function expire_holders(left, mode)
+  left = string.format('%.0f', left)
+  if mode then
+    call('SET', KEYS[1], '\31' .. mode, 'PX', left)
+  end
+  call('PEXPIRE', KEYS[5], left)
+  call('PEXPIRE', KEYS[6], left)
+end
+
 -- Removes expired holders, and returns the others. `last` is the last fencing token, or nil if the
--- fence is damaged. If `held` is nil, the key is free, and its new holders will have this `mode`.
+-- fence is damaged. If `held` is nil, the caller has just written the string of a free key for its
+-- first holder, which has this `mode`.
+--
+-- Constant arguments of commands are strings, because the server is slow to format numbers.
 local function open_holders(held, last, mode)
   local holders = { mode = held and string.sub(held, 2, 2) or mode, last = last }
+  local count -- nil until it is known
+  local latest -- when the last lease ends, if that is known without a command
+  local changed
 
   function holders.count()
-    return call('ZCARD', KEYS[5])
+    count = count or call('ZCARD', KEYS[5])
+    return count
   end
 
   -- Returns an owner's token, seat, limit and metadata, or nothing if it is not a holder.
@@ -41,29 +83,27 @@ local function open_holders(held, last, mode)
     end
   end
 
-  function holders.write(owner, token, seat, limit, metadata)
+  -- Writes an owner's record, and any further fields and values.
+  function holders.write(owner, token, seat, limit, metadata, ...)
     local record = token .. ' ' .. seat .. ' ' .. limit .. '\31' .. metadata
-    call('HSET', KEYS[6], owner, record)
+    call('HSET', KEYS[6], owner, record, ...)
   end
 
-  -- Adds a holder whose lease lasts for `ttl` ms, and returns its seat. A permit gets the lowest
-  -- free seat, which is no larger than the number of live permits.
+  -- Adds a holder whose lease lasts for `ttl` ms, and returns its seat. The record comes first, so
+  -- that a server that is out of memory rejects the grant.
   function holders.add(owner, ttl, token, limit, metadata)
+    local is_first = holders.count() == 0
     local seat = '-'
     if holders.mode == 'p' then
-      local seats = {}
-      for number = 0, holders.count() do
-        seats[number + 1] = number
-      end
-      local taken = call('HMGET', KEYS[6], unpack(seats))
-      seat = 0
-      while taken[seat + 1] do
-        seat = seat + 1
-      end
-      call('HSET', KEYS[6], seat, owner)
+      seat = is_first and '0' or lowest_seat(count)
+      holders.write(owner, token, seat, limit, metadata, seat, owner)
+    else
+      holders.write(owner, token, seat, limit, metadata)
     end
-    holders.write(owner, token, seat, limit, metadata)
-    holders.lasts(owner, ttl)
+    local ends = now() + ttl * 1000
+    count = count + call('ZADD', KEYS[5], string.format('%.0f', ends), owner)
+    latest = is_first and ends or nil
+    changed = true
     return seat
   end
 
@@ -76,20 +116,21 @@ local function open_holders(held, last, mode)
     -- A server that is out of memory lets a script write only after it has removed something.
     call('ZREM', KEYS[5], '')
     call('ZADD', KEYS[5], string.format('%.0f', ends), owner)
-    holders.changed = true
+    latest = nil
+    changed = true
   end
 
   function holders.remove(owner)
-    local _, seat = holders.find(owner)
-    call('ZREM', KEYS[5], owner)
-    call('HDEL', KEYS[6], owner, seat or '-')
-    holders.changed = true
+    remove_holder(owner, holders.mode)
+    count = nil
+    latest = nil
+    changed = true
   end
 
-  -- Returns a lease's remaining ms. Place 0 is the lease that expires first, and -1 the last.
+  -- Returns a lease's remaining ms. Place '0' is the lease that expires first, and '-1' the last.
   function holders.left(place)
-    local found = call('ZRANGE', KEYS[5], place, place, 'WITHSCORES')
-    return math.floor((found[2] - now()) / 1000)
+    local ends = place == '-1' and latest or call('ZRANGE', KEYS[5], place, place, 'WITHSCORES')[2]
+    return math.floor((ends - now()) / 1000)
   end
 
   -- Returns whether a claim can join the holders.
@@ -111,7 +152,7 @@ local function open_holders(held, last, mode)
       return false -- no token can be issued
     end
     for _ = 1, 1000 do
-      local first = queue.call('ZRANGE', KEYS[4], 0, 0)
+      local first = queue.call('ZRANGE', KEYS[4], '0', '0')
       local waiter = first and first[1]
       local mode = waiter and string.sub(waiter, 23, 23) -- 'h' is none
       if not waiter or waiter == asking or mode == 'h' then
@@ -140,28 +181,30 @@ local function open_holders(held, last, mode)
   -- Returns the remaining ms of the last lease. If the holders have changed, also writes the lock's
   -- string and makes all of their data expire at that time.
   function holders.save()
-    local left = holders.left(-1) + 2 -- fractions of a ms are truncated twice
-    if holders.changed then
-      call('SET', KEYS[1], '\31' .. holders.mode, 'PX', left)
-      call('PEXPIRE', KEYS[5], left)
-      call('PEXPIRE', KEYS[6], left)
+    local left = holders.left('-1') + 2 -- fractions of a ms are truncated twice
+    if changed then
+      local has_string = not held and holders.count() == 1
+      expire_holders(left, not has_string and holders.mode)
     end
     return left
   end
 
   if not held or #held > 2 then
     call('DEL', KEYS[5], KEYS[6]) -- they may be left over from earlier holders
+    count = 0
   end
-  if held and #held > 2 then
+  if not held then
+    return holders
+  elseif #held > 2 then
     local owner, limit = string.sub(held, 3, 24), string.sub(held, 25)
     local token, left = string.format('%.0f', last or 0), call('PTTL', KEYS[1])
     holders.add(owner, left, token, limit ~= '' and limit or '-', '')
-    call('PEXPIRE', KEYS[5], left + 1)
-    call('PEXPIRE', KEYS[6], left + 1)
+    expire_holders(left + 1)
   end
+  local time = string.format('%.0f', now())
   -- Redis 6 lacks both BYSCORE and `REDIS_VERSION_NUM`.
-  local ended = redis.REDIS_VERSION_NUM and call('ZRANGE', KEYS[5], '-inf', now(), 'BYSCORE')
-    or call('ZRANGEBYSCORE', KEYS[5], '-inf', now())
+  local ended = redis.REDIS_VERSION_NUM and call('ZRANGE', KEYS[5], '-inf', time, 'BYSCORE')
+    or call('ZRANGEBYSCORE', KEYS[5], '-inf', time)
   for _, owner in ipairs(ended) do
     holders.remove(owner)
   end

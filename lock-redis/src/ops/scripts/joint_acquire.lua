@@ -35,7 +35,7 @@ local function look()
   if undone or not last then
     return
   end
-  queue = not node and open_queue(found)
+  queue = not node and found ~= '' and open_queue(found) -- without a mark, nobody waits
   holders = is_joint(held) and open_holders(held, last)
   if holders and holders.count() == 0 then
     -- Every lease has expired, so the key goes to the head of the queue, as after a release.
@@ -104,28 +104,32 @@ if holders then
     return {'full', most_readers}
   end
 end
-if joins and not holders then
-  -- SET NX finds a key that MGET could not read: it has another type.
-  joins = call('SET', KEYS[1], '\31' .. mode, 'NX', 'PX', ARGV[2])
-  holders = joins and open_holders(nil, last, mode)
-end
+local token, ahead
 if joins then
-  local token, ahead = mint(holders.last, ARGV[3])
+  token, ahead = mint(holders and holders.last or last, ARGV[3])
   if not token then
     return {'fence', 'its numbers are used up'}
   end
+end
+if joins and not holders then
+  -- SET NX finds a key that MGET could not read: it has another type. The expiry is the one that
+  -- `holders.save` would set.
+  joins = call('SET', KEYS[1], '\31' .. mode, 'NX', 'PX', string.format('%.0f', ARGV[2] + 2))
+  holders = joins and open_holders(nil, last, mode)
+end
+if joins then
   holders.last = tonumber(token)
   local seat = holders.add(owner, tonumber(ARGV[2]), token, limit, string.sub(ARGV[1], 24))
-  if queue then
-    queue.call('ZREM', KEYS[4], waiter or '')
+  if queue and waiter then
+    queue.call('ZREM', KEYS[4], waiter)
   end
   admit(ahead)
-  return {'granted', token, tostring(seat)}
+  return {'granted', token, seat}
 end
 if holders then
   held = '\31' -- by some of ours
   admit()
-  pause = holders.left(mode == 'p' and holders.mode == 'p' and 0 or -1)
+  pause = holders.left(mode == 'p' and holders.mode == 'p' and '0' or '-1')
 elseif held and not pause then
   held = string.sub(held, 23, 23) -- byte 31 in a lock of ours
 end

@@ -63,4 +63,4 @@ keep(KEYS[2], string.format('%.0f', holders.last), mark, holders.save(), queue.a
 if ARGV[5] == '1' then
   call('SET', KEYS[3], '', 'PX', TOMBSTONE)
 end
-return {'granted', token, tostring(seat), others}
+return {'granted', token, seat, others}
