@@ -102,6 +102,8 @@ pub(crate) fn info(config: &EtcdConfig) -> ProviderInfo {
         .with_shared_locks(true)
         .with_semaphores(true)
         .with_concurrent_permits()
+        // Every read is linearizable.
+        .with_current_reads(true)
         .with_ttl_granularity(Duration::from_secs(1))
         // The minimum TTL is one more second, and etcd looks for expired leases twice a second.
         .with_expiry_delay(Duration::from_secs(2))

@@ -365,6 +365,7 @@ impl MemoryBuilder {
             .with_shared_locks(true)
             .with_semaphores(true)
             .with_concurrent_permits()
+            .with_current_reads(true)
             .with_process_local(!self.is_stand_in)
             .with_poll_interval(self.poll_interval)
             .with_clock(Arc::clone(&clock))

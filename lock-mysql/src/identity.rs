@@ -1,4 +1,4 @@
-//! Identifies the database that a provider uses, so that a quorum never counts it twice.
+//! Describes a provider, and identifies its database so that a quorum never counts it twice.
 
 use std::sync::Arc;
 
@@ -16,15 +16,33 @@ use crate::statement::Statement;
 /// upper bits of `UUID_SHORT()` hold the server id and start time, and `UUID()` ends with a number
 /// that each process draws at random, followed by the MAC address.
 const SERVER: &str = "
-    SELECT CONCAT_WS(' ', @@hostname, @@port, @@datadir, /*!80000 @@server_uuid, */
+    CONCAT_WS(' ', @@hostname, @@port, @@datadir, /*!80000 @@server_uuid, */
         UUID_SHORT() >> 24, RIGHT(UUID(), 17), DATABASE())";
 
-/// Asks the server for the store id. A proxy may reject the query, which must not prevent
-/// connecting.
-pub(crate) async fn store_id(connections: &Arc<Connections>) -> Option<String> {
-    let response = connections.execute(Statement::new(SERVER, vec![])).await.ok()?;
-    let server: String = response.decode().ok()?.pop()?;
-    Some(format!("mysql {server}"))
+/// Whether the server is not one of several primaries, as in Galera or in Group Replication. Those
+/// lag behind each other, although they are writable.
+const IS_ONLY_PRIMARY: &str = "
+    NOT EXISTS (
+        SELECT 1 FROM /*M! information_schema.global_variables */
+            /*!80000 performance_schema.global_variables */
+        WHERE variable_name = 'wsrep_on' AND variable_value = 'ON'
+            OR variable_name = 'group_replication_single_primary_mode' AND variable_value = 'OFF')";
+
+/// Describes the provider, with what only the server knows. A proxy may reject the query, which must
+/// not prevent connecting.
+pub(crate) async fn identified(
+    config: &MysqlConfig,
+    connections: &Arc<Connections>,
+) -> Option<ProviderInfo> {
+    let query = Statement::new(format!("SELECT {SERVER}, {IS_ONLY_PRIMARY}"), vec![]);
+    let response = connections.execute(query).await.ok()?;
+    let (server, is_only_primary): (String, bool) = response.decode().ok()?.pop()?;
+
+    // Each read has a new snapshot, and fails on a read-only server. The sessions of an
+    // application's pool are beyond our control.
+    let has_current_reads = is_only_primary && config.server().is_some();
+    let info = info(config, connections.server()).with_current_reads(has_current_reads);
+    Some(info.with_store_id(format!("mysql {server}")))
 }
 
 /// Describes the provider, with the alias that is known without connecting.

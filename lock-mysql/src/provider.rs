@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::config::MysqlConfig;
 use crate::connections::{Connections, Row};
 use crate::error::{is_lock_timeout, is_table_inaccessible, translate};
-use crate::identity::{info, store_id};
+use crate::identity::{identified, info};
 use crate::negotiation::MAX_ATTEMPTS;
 use crate::register::Table;
 use crate::schema::{SCHEMA, TABLES};
@@ -74,10 +74,10 @@ impl MysqlProvider {
             Error::new(ErrorKind::Unavailable, message)
         })??;
 
-        let mut info = info(&config, connections.server());
-        if let Ok(Some(id)) = timeout(config.connect_timeout, store_id(&connections)).await {
-            info = info.with_store_id(id);
-        }
+        let info = match timeout(config.connect_timeout, identified(&config, &connections)).await {
+            Ok(Some(info)) => info,
+            _ => info(&config, connections.server()),
+        };
 
         let provider = RegisterProvider::new(Table::new(connections), info).with_values();
         // A short-lived process would exit before a background sweep has finished.

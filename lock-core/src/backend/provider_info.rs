@@ -39,6 +39,7 @@ pub struct ProviderInfo {
     semaphores: bool,
     process_local: bool,
     resending: bool,
+    current_reads: bool,
     tickets_only: bool,
     pub(crate) has_concurrent_permits: bool,
     pub(crate) has_shared_writes: bool,
@@ -69,6 +70,7 @@ impl ProviderInfo {
             semaphores: false,
             process_local: false,
             resending: false,
+            current_reads: false,
             tickets_only: false,
             has_concurrent_permits: false,
             has_shared_writes: false,
@@ -133,6 +135,26 @@ impl ProviderInfo {
     /// Returns `true` if locks are visible only to this process.
     pub fn is_process_local(&self) -> bool {
         self.process_local
+    }
+
+    /// Declares that reads are current: [`inspect`](super::Inspect::inspect) fails rather than
+    /// report a held key as free. The default is `false`.
+    ///
+    /// Idempotency keys then read whether their work is done, instead of trying to lock its record,
+    /// which saves a grant and a release. **A stale read would repeat that work.** Do not declare
+    /// this if a replica, a cache, an old snapshot or a demoted primary could answer.
+    ///
+    /// A decorator that may answer `inspect` itself, or send it to another store, must turn this
+    /// off in its copy of the inner provider's description.
+    #[must_use]
+    pub fn with_current_reads(mut self, current_reads: bool) -> Self {
+        self.current_reads = current_reads;
+        self
+    }
+
+    /// Returns `true` if [reads are current](Self::with_current_reads).
+    pub fn has_current_reads(&self) -> bool {
+        self.current_reads
     }
 
     /// Returns the declared capabilities.

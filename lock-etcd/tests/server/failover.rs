@@ -96,6 +96,26 @@ async fn lock_survives_a_leader_that_is_isolated_frozen_or_killed() {
     }
 }
 
+/// A serializable read would be answered from the member's own data.
+///
+/// Covers I1.
+#[tokio::test]
+async fn isolated_member_reports_no_held_key_as_free() {
+    let cluster = Cluster::with(Options { partitions: true, ..Options::default() });
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    let isolated = provider(&[cluster.members[follower].port], PREFIX).await;
+    assert!(isolated.info().has_current_reads());
+    let store = provider(&[cluster.members[leader].port], PREFIX).await;
+
+    cluster.isolate(Some(follower));
+    grant(&store, "k").await;
+    let key = claim("k").key().clone();
+    let inspect = isolated.as_inspect().unwrap();
+    let found = limited(&SystemClock, Duration::from_secs(1), inspect.inspect(&key)).await;
+    assert!(found.as_ref().is_err_and(lock_core::Error::is_unavailable), "{found:?}");
+}
+
 #[tokio::test]
 async fn connects_through_a_load_balancer_whose_first_choice_hangs() {
     let cluster = Cluster::common();

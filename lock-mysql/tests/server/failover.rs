@@ -7,7 +7,7 @@ use lock_core::{ErrorKind, LockProvider as _};
 use lock_harness::Proxy;
 use lock_harness::mysql::Server;
 use lock_mysql::MysqlConfig;
-use lock_mysql::mysql_async::OptsBuilder;
+use lock_mysql::mysql_async::{OptsBuilder, Pool};
 
 use crate::support::{Connect as _, claim, configs, connect_error, grant, provider};
 use crate::switchover::switch_over;
@@ -118,4 +118,13 @@ async fn holders_and_waiters_follow_a_planned_switchover() {
     let ttl = Duration::from_secs(600);
     let interval = Duration::from_millis(200);
     switch_over(|lock| lock.ttl(ttl).renew_every(interval), Duration::ZERO).await;
+}
+
+#[tokio::test]
+async fn reads_are_declared_current_only_on_the_providers_own_connections() {
+    let server = Server::common();
+    let own = provider(MysqlConfig::new(server.opts())).await;
+    assert!(own.info().has_current_reads());
+    let borrowed = provider(MysqlConfig::pool(Pool::new(server.opts()))).await;
+    assert!(!borrowed.info().has_current_reads());
 }

@@ -66,7 +66,10 @@ impl PostgresProvider {
         require_runtime()?;
         let connections = connect(&config).await?;
 
-        let mut info = with_alias(info(connections.size), &config);
+        // Each read has a new snapshot, and fails on a standby. A pooler, though, may cache results,
+        // and a connection from the application's pool may still be in a transaction.
+        let info = info(connections.size).with_current_reads(!connections.pooled);
+        let mut info = with_alias(info, &config);
         if let Some(id) = connections.store_id.as_deref() {
             info = info.with_store_id(id);
         }

@@ -74,6 +74,7 @@ async fn reads_from_a_standby_are_rejected() {
     let locks =
         unhurried(PostgresConfig::new(elsewhere(&primary.config(), proxy.port)).migrate(true))
             .await;
+    assert!(locks.info().has_current_reads());
     let standby = primary.standby();
     let guard = locks.lock("k").ttl(TTL).acquire().await.unwrap();
     proxy.redirect(standby.port);

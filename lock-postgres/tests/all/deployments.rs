@@ -38,6 +38,7 @@ async fn waiters_poll_on_the_applications_pool() {
     let locks = patient(config.clone()).await;
     let others = patient(config).await;
     assert!(!locks.capabilities().has(Capability::Hints), "nothing can listen there");
+    assert!(!locks.info().has_current_reads(), "a connection may still be in a transaction");
     wait_in_turn(&locks, &others, Duration::from_millis(20)).await;
 }
 
