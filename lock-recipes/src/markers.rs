@@ -8,7 +8,7 @@ use std::time::Duration;
 use lock_core::__client::wait_for_undos;
 use lock_core::backend::{Mode, Ttl};
 use lock_core::observe::RecipeEvent;
-use lock_core::{Acquire, Capability, Error, ErrorKind, LockClient, LockKey, Result};
+use lock_core::{Acquire, Capability, Error, ErrorKind, Holder, LockClient, LockKey, Result};
 
 /// The TTL of a probe, which matters only if the process dies before releasing it.
 const PROBE_TTL: Duration = Duration::from_secs(5);
@@ -55,6 +55,30 @@ impl Marker {
             Err(error) if error.is_held_by_another() => Ok(true),
             Err(error) => Err(error),
         }
+    }
+
+    /// Like [`exists`](Self::exists), but tries a read first if the store's reads are current.
+    ///
+    /// A marker's writer keeps the recipe's lock until the write is confirmed, so a read that
+    /// follows the next grant finds it. Unlike a probe, a read does not show that the store would
+    /// accept a new key. A job needs to know that, whereas the lock of an idempotency key is new
+    /// itself.
+    pub(crate) async fn exists_by_reading(&self) -> Result<bool> {
+        if self.locks.info().has_current_reads()
+            && let Ok(found) = self.locks.inspect(&*self.key).await
+        {
+            let is_marker = |one: &Holder| one.mode() == Mode::Exclusive && !one.is_foreign();
+            if found.holder().is_some_and(is_marker) {
+                return Ok(true);
+            }
+            if found.is_free() && found.waiting().unwrap_or(0) == 0 {
+                return Ok(false);
+            }
+        }
+
+        // The read may have been denied, or have found foreign data, or a probe behind which the
+        // marker's writer is waiting.
+        self.exists().await
     }
 
     /// Returns `true` only if the marker exists. This needs no lock, whereas a stream of probes

@@ -166,7 +166,7 @@ impl Once {
     }
 
     /// Takes the work and runs it, if the lock is free and there is no marker. After a success,
-    /// writes the marker and then awaits the future from `after`, even if the lease is lost.
+    /// writes the marker while it awaits the future from `beside`, even if the lease is lost.
     ///
     /// Reports an event only if the work was started.
     async fn attempt<T, E, W, F, A>(
@@ -174,7 +174,7 @@ impl Once {
         key: &str,
         lock: Acquire,
         work: &mut Option<W>,
-        after: impl FnOnce(&T, Lease) -> A,
+        beside: impl FnOnce(&T, Lease) -> A,
     ) -> Result<Run<Finished<T>>, E>
     where
         W: FnOnce(Lease) -> F,
@@ -186,7 +186,7 @@ impl Once {
         let mut success = Success::none();
 
         let running = lock.no_wait().run(async |lease| {
-            let is_done = marker.exists().await?;
+            let is_done = marker.exists_by_reading().await?;
             // If this process was paused after that response, another may have done the work.
             lease.check(Duration::ZERO)?;
             let Some(work) = work.take_if(|_| !is_done) else {
@@ -201,12 +201,11 @@ impl Once {
             let output = result?;
 
             // The run is reported as unrecorded unless the marker is written.
-            let after = after(&output, lease.clone());
+            let beside = beside(&output, lease.clone());
             let write = async move {
-                marker.write().await?;
-                report.end(RunOutcome::Succeeded);
-                after.await;
-                Ok(())
+                let mark =
+                    async { marker.write().await.map(|()| report.end(RunOutcome::Succeeded)) };
+                tokio::join!(biased; mark, beside).0
             };
             success.record_with(output, lease, Some(write)).await;
             Ok(None)

@@ -14,7 +14,7 @@ use crate::shrink::shrink;
 const CONTEXT: usize = 80;
 
 /// The faults and rare paths that a campaign of any size should reach.
-const EXPECTED: [&str; 48] = [
+const EXPECTED: [&str; 50] = [
     "aimed fault",
     "attempt stopped by a tombstone",
     "backend panic",
@@ -50,6 +50,8 @@ const EXPECTED: [&str; 48] = [
     "revocation",
     "run with a change of TTL beside a late renewal",
     "run with a hand-over to a waiter on a register",
+    "run with a marker that a probe finds",
+    "run with a marker that a read finds",
     "run with an operator who races a replica",
     "run with attempts that share a write",
     "run with holders that share a write",

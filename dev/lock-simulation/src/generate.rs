@@ -122,12 +122,13 @@ fn setup(seed: u64, rng: &mut Rng) -> Setup {
     };
     let farthest = pick(rng, [0, 1, 5, 5, 20, 75, 900]);
     let drifts = rng.bool();
-    for _ in 0..rng.usize(2..=4) {
+    for process in 0..rng.usize(2..=4) {
         let distance = pick(rng, [farthest, farthest, farthest / 20]);
         let latency = (0..setup.nodes()).map(|_| distance >> pick(rng, [0, 0, 1, 3])).collect();
         let drift = if drifts { pick(rng, [-9_900, -1_000, 0, 9_900]) } else { 0 };
         let timeout = one_in(rng, 8).then(|| pick(rng, [300, 5_000]).max(5 * distance));
-        setup.processes.push(ProcessSetup { latency, drift, timeout });
+        let current_reads = (seed >> process) & 1 == 1;
+        setup.processes.push(ProcessSetup { latency, drift, timeout, current_reads });
     }
     setup
 }

@@ -111,6 +111,9 @@ pub(crate) struct ProcessSetup {
     /// The request timeout, unless it is the default.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) timeout: Option<Millis>,
+    /// Whether its provider, or each of a quorum's nodes, declares that reads are current.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) current_reads: bool,
 }
 
 impl Setup {

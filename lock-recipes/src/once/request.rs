@@ -401,7 +401,7 @@ impl<T> Call<T> {
         }
 
         let stored = receiver.try_recv().unwrap_or_else(|_| Err(shutting_down()));
-        Ok(Some(Reply::Fresh { stored: finished.recorded.clone().and(stored), finished }))
+        Ok(Some(Reply::Fresh { finished, stored }))
     }
 
     /// Returns the response of work that is done, which the lock's holder may be about to store.

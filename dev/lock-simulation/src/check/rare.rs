@@ -1,7 +1,7 @@
 //! Finds the conjunctions that random workloads seldom reach, so that a campaign can count them.
 
 use super::Facts;
-use crate::history::{Answer, Request, Verb, meet};
+use crate::history::{Answer, Recipe, Request, Verb, meet};
 use crate::scenario::Store;
 
 /// Returns the names of those that occurred in a run.
@@ -16,6 +16,8 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<&'static str> {
         ("run with a change of TTL beside a late renewal", has_change_beside_late_renewal(facts)),
         ("run with holders that share a write", is_register && overlap(facts, is_renewal)),
         ("run with an operator who races a replica", has_racing_operator(facts)),
+        ("run with a marker that a probe finds", finds_marker(facts, Verb::Acquire, Answer::No)),
+        ("run with a marker that a read finds", finds_marker(facts, Verb::Inspect, Answer::Yes)),
     ];
     all.into_iter().filter_map(|(what, has_occurred)| has_occurred.then_some(what)).collect()
 }
@@ -31,6 +33,19 @@ fn has_change_beside_late_renewal(facts: &Facts<'_>) -> bool {
         renewals.clone().zip(renewals.skip(1)).any(|(earlier, later)| {
             let is_open = earlier.answer == Answer::Unknown || earlier.ended > later.began;
             is_open && earlier.ttl != later.ttl
+        })
+    })
+}
+
+/// Whether a call of `Once` was granted its lock, and then got this answer about the marker.
+fn finds_marker(facts: &Facts<'_>, verb: Verb, answer: Answer) -> bool {
+    facts.history.runs.iter().filter(|run| run.recipe == Recipe::Once).any(|run| {
+        let grants = facts.requests(&facts.history.holds[run.hold].key).iter();
+        grants.filter(|one| one.is_grant() && one.began > run.ended).any(|grant| {
+            facts.requests(&run.marker).iter().any(|one| {
+                (one.process, one.began) == (grant.process, grant.ended)
+                    && (one.verb, one.answer) == (verb, answer)
+            })
         })
     })
 }

@@ -90,6 +90,7 @@ fn backend(process: &Process) -> Arc<dyn LockProvider> {
         let resends = faults.iter().any(|fault| fault.kind == FaultKind::Duplicate);
         let info = ProviderInfo::new("simulated").with_clock(Arc::new(process.clone()));
         let info = info.with_resending(resends);
+        let info = info.with_current_reads(setup.processes[process.id].current_reads);
         setup.max_requests.into_iter().fold(info, ProviderInfo::with_max_requests)
     };
     let remote = |node, features| memory::Remote::new(Link::new(process, node), features, info());

@@ -1,5 +1,6 @@
 //! Idempotency keys with stored responses, on the memory store in virtual time.
 
+mod reading;
 mod repeats;
 mod storage;
 

@@ -19,10 +19,10 @@ async fn repeat_gets_the_first_response_in_one_request_until_it_is_forgotten() {
     // The number of renewals depends on the work's duration and on jitter.
     let requests = || world.faults.calls().len() - world.faults.count(Verb::Renew);
     assert_eq!(send(world.request(), 1).await, Ok(1));
-    assert_eq!(requests(), 7);
+    assert_eq!(requests(), 6);
     sleep(DAY - SECOND).await;
     assert_eq!(send(world.request(), 2).await, Ok(1));
-    assert_eq!(requests(), 8);
+    assert_eq!(requests(), 7);
     sleep(2 * SECOND).await;
     assert_eq!(send(world.request(), 3).await, Ok(3));
 }

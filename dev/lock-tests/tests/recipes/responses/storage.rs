@@ -43,7 +43,17 @@ async fn caller_gets_its_response_even_if_nothing_could_be_recorded() {
     let Reply::Fresh { finished, stored, .. } = reply else { panic!("{reply:?}") };
     assert_eq!(finished.output, 1);
     assert!(finished.recorded.is_err() && stored.unwrap_err().is_unavailable());
-    assert_eq!(world.faults.count(Verb::WriteValue), 0, "the marker comes first");
+}
+
+/// Covers J4, J7.
+#[tokio::test(start_paused = true)]
+async fn response_is_replayed_even_if_its_marker_could_not_be_written() {
+    let world = world().await;
+    let reply = send_into_outage(&world, DAY, &[Verb::TryAcquire]).await;
+    let Reply::Fresh { finished, stored, .. } = reply else { panic!("{reply:?}") };
+    assert!(finished.recorded.is_err() && stored.is_ok(), "{finished:?} {stored:?}");
+    world.faults.clear();
+    assert_eq!(send(world.request(), 2).await, Ok(1));
 }
 
 #[tokio::test(start_paused = true)]
