@@ -142,9 +142,12 @@ impl RedisProvider {
             false => Some(ServerChecks::for_master(options.checks)),
         };
         let sightings = checks.is_some().then(Arc::default);
+        // Only a single server can tell that it is no longer the master. See `inspect.lua`.
+        let has_current_reads = endpoint.is_fixed() && options.checks.server;
         let (links, subscriber) = prepare(endpoint, &options, &prefix, checks)?;
         links.connect().await?;
-        Ok(Self::over(links, Some(subscriber), sightings, prefix, &options))
+        let provider = Self::over(links, Some(subscriber), sightings, prefix, &options);
+        Ok(Self { info: provider.info.with_current_reads(has_current_reads), ..provider })
     }
 
     #[cfg(feature = "cluster")]
@@ -409,7 +412,9 @@ const MIN_POOL_REQUESTS: usize = 32;
 pub(crate) fn describe(config: &RedisConfig) -> (ProviderInfo, Capabilities) {
     use Capability::{FencingFloor, HandOver, Hints, Inspect, List, Queue, Revoke, Values};
     let traits = [FencingFloor, HandOver, Hints, Inspect, List, Queue, Revoke, Values];
-    (config.with_aliases(info()), traits.into_iter().collect())
+    let is_single = !config.is_cluster() && config.sentinels().is_none();
+    let info = info().with_current_reads(is_single && config.options().checks.server);
+    (config.with_aliases(info), traits.into_iter().collect())
 }
 
 /// Returns the properties common to all topologies.

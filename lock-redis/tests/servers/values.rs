@@ -109,12 +109,31 @@ async fn demoted_master_serves_no_stale_value() {
     }
 }
 
+/// Covers I1, R-8.
+#[tokio::test]
+async fn demoted_master_reports_no_key_as_free() {
+    let server = Server::start();
+    let master = Server::start();
+    master.freeze(); // keeps the demoted server's data stale
+    let unchecked = Key::connect(server.config().server_checks(false)).await;
+    assert!(!unchecked.provider.info().has_current_reads());
+    let Key { provider, key } = Key::connect(server.config()).await;
+    assert!(provider.info().has_current_reads());
+
+    let inspect = provider.as_inspect().unwrap();
+    assert!(inspect.inspect(&key).await.unwrap().is_free());
+    server.ok(&["REPLICAOF", "127.0.0.1", &master.port.to_string()]);
+    let error = inspect.inspect(&key).await.unwrap_err();
+    assert!(error.is_unavailable() && error.to_string().contains("replica"), "{error:#}");
+}
+
 /// Covers V1, R-8.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn value_follows_a_sentinel_failover() {
     let deployment = Sentinels::start(Duration::from_secs(60));
     let config = deployment.config().user("locks").password(PASSWORD).prefix("app:");
     let old = Key::connect(config.clone()).await;
+    assert!(!old.provider.info().has_current_reads());
     old.write(None, 1).await;
     deployment.wait_for_replicas();
     deployment.fail_over();

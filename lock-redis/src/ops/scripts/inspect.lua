@@ -12,8 +12,15 @@ local left = redis.call('PTTL', KEYS[1])
 local waiting = tonumber(redis.pcall('ZCARD', KEYS[3])) or 0
 local value = stored[1]
 
+-- A replica may not know the holder yet, but it rejects only write commands. This one changes
+-- nothing. Other errors are ignored, so that a full server and a user who may only read still work.
+local function free()
+  local reply = redis.pcall('SET', KEYS[1], '', left == -2 and 'XX' or 'NX')
+  return reply and string.find(reply.err or '', 'READONLY') and reply or {'free', waiting}
+end
+
 if left == -2 then
-  return {'free', waiting}
+  return free()
 end
 if not value then
   return left < 0 and {'foreign'} or {'other', left, waiting}
@@ -33,7 +40,7 @@ local ended = redis.REDIS_VERSION_NUM and redis.call('ZRANGE', KEYS[4], '-inf', 
   or redis.call('ZRANGEBYSCORE', KEYS[4], '-inf', now) -- Redis 6
 local live = redis.call('ZCARD', KEYS[4]) - #ended
 if live == 0 then
-  return {'free', waiting}
+  return free()
 end
 local answer = {'joint', mode, waiting, live}
 local listed = redis.call('ZRANGE', KEYS[4], #ended, #ended + ARGV[1] - 1, 'WITHSCORES')
