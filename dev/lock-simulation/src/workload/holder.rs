@@ -98,7 +98,8 @@ impl Holder {
     /// Compares the client's promise with the store. This changes nothing in the client.
     pub(super) fn sample(&self) {
         let world = self.app.world();
-        let Some(until) = self.lease.held_until() else {
+        // Unlike `held_until`, `expires_at` does not count as telling a job of its loss.
+        let Some(until) = self.lease.expires_at().and_then(|_| self.lease.held_until()) else {
             if self.attention == Attention::Blind && !self.app.process.is_dead() {
                 world.history().holds[self.index].loss.get_or_insert((world.now(), None));
             }

@@ -218,8 +218,13 @@ impl App {
             return Err(failure("the work failed"));
         }
         self.log(format_args!("has finished the work of {recipe:?} {item}"));
-        world.count("successful runs");
-        world.history().runs[index].succeeded = true;
+        // The holder's watch is like a heartbeat. Once it has seen a loss, a job must not count as
+        // done (guarantee J2).
+        let is_lost = world.history().holds[holder.index].loss.is_some();
+        if !(is_job && is_lost && work.attention != Attention::Blind) {
+            world.count("successful runs");
+            world.history().runs[index].succeeded = true;
+        }
         Ok(index)
     }
 }
