@@ -47,6 +47,10 @@ const MAX_REQUEST_AGE: Duration = Duration::from_secs(20);
 /// The interval between sweeps, which delete idle rows.
 const SWEEP: Duration = Duration::from_secs(300);
 
+/// How long after a release its sweep starts. A program that is about to exit would otherwise send
+/// the request and hang up, which the server logs as an error.
+const SWEEP_DELAY: Duration = Duration::from_secs(1);
+
 /// One in this many providers sweeps while it connects, and waits this long for that at most.
 const SWEEP_AT_START_ODDS: u8 = 16;
 const SWEEP_AT_START_TIMEOUT: Duration = Duration::from_secs(1);
@@ -278,8 +282,11 @@ impl Store {
     /// Starts a sweep in the background, if one is due.
     pub(crate) fn sweep_if_due(self: &Arc<Self>) {
         if self.clock.begin_sweep() {
-            let store = Arc::clone(self);
+            let store = Arc::downgrade(self);
             tokio::spawn(async move {
+                tokio::time::sleep(SWEEP_DELAY).await;
+                let Some(store) = store.upgrade() else { return };
+
                 // The timeout frees a silent connection. A disconnect is normal at shutdown.
                 if let Ok(Err(error)) = tokio::time::timeout(SWEEP, store.sweep()).await
                     && !error.is_disconnected()

@@ -1,6 +1,7 @@
 //! The round trips of a session's first requests.
 
 use std::sync::mpsc;
+use std::time::{Duration, Instant};
 
 use lock_core::LockProvider as _;
 use lock_core::backend::{Attempt, Claim, Release};
@@ -9,7 +10,7 @@ use lock_harness::proxy::{Action, Direction};
 use lock_postgres::{PostgresConfig, PostgresProvider};
 
 use crate::support::subject::elsewhere;
-use crate::support::{Database, PATIENCE, soon};
+use crate::support::{Database, PATIENCE, soon, until};
 
 /// The runtime has one thread, so the driver sends pipelined requests in a single write.
 #[tokio::test]
@@ -39,6 +40,11 @@ async fn statements_are_prepared_without_a_round_trip_of_their_own() {
     let later = sent();
     assert!(matches!(&*later, [one] if !one.contains("SELECT")), "not prepared: {later:?}");
 
+    let released = Instant::now();
     assert_eq!(soon(first.release()).await.unwrap(), Release::Released);
     assert_eq!(sent().len(), 1);
+
+    // The sweep takes one round trip too, so a program that exits now must not get to send it.
+    until(async || sent().iter().any(|request| request.contains(".sweep("))).await;
+    assert!(released.elapsed() >= Duration::from_secs(1));
 }
