@@ -71,10 +71,11 @@ impl WaitQueue {
         }
     }
 
-    /// Invites up to `count` more waiters, but none that could overtake another for a second time.
-    fn invite_more(&self, mut count: usize) {
+    /// Invites up to `count` waiters after a grant to `served`, but none that could overtake another
+    /// for a second time.
+    fn invite_more(&self, served: u64, mut count: usize) {
         let mut is_owed = false;
-        for (number, one) in self.unserved() {
+        for (number, one) in self.unserved().filter(|(number, _)| *number != served) {
             let was_overtaken = number < self.permits.last_served;
             if count == 0 || is_owed && !was_overtaken {
                 return;
@@ -110,7 +111,8 @@ impl Waiter {
             queue.permits.last_served = queue.permits.last_served.max(self.number);
             if std::mem::replace(&mut queue.permits.has_room, true) {
                 // The attempts double in each round trip, unless more of them cost no more requests.
-                queue.invite_more(if store.has_shared_writes { MAX_ENTERING } else { 2 });
+                let count = if store.has_shared_writes { MAX_ENTERING } else { 2 };
+                queue.invite_more(self.number, count);
             }
         });
     }
