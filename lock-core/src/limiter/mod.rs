@@ -448,6 +448,26 @@ mod tests {
         assert_eq!(admitted.len(), 4, "a key can have seven of the ten slots at most");
     }
 
+    /// Covers G3.
+    #[tokio::test(start_paused = true)]
+    async fn requests_that_share_a_write_share_a_recent_slot_until_the_last_has_left() {
+        let limiter = RequestLimiter::new(5); // one slot for each key
+        let clock = TokioClock::new();
+        let key = LockKey::new("shared").unwrap();
+        let demand = Demand { shares_write: true, ..Demand::new(Priority::Other, &key) };
+        let enter = || limiter.enter(0, demand, LIMIT, &clock).ok();
+
+        let mut sharers: Vec<_> = (0..100).map_while(|_| enter()).collect();
+        assert_eq!(sharers.len(), 64);
+        sharers.truncate(1);
+        assert!(enter().is_some());
+
+        tokio::time::sleep(LIMIT / 8).await;
+        assert!(enter().is_none(), "the write may be hanging");
+        sharers.clear();
+        assert!(enter().is_some());
+    }
+
     /// Holders could otherwise never finish their work, and would renew for ever.
     #[tokio::test(start_paused = true)]
     async fn renewals_do_not_starve_other_requests() {

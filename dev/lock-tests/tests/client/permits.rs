@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lock_core::{Acquire, Fairness, LockClient, LockGuard};
+use lock_core::{Acquire, Backoff, Fairness, LockClient, LockGuard};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -169,4 +169,30 @@ async fn waiter_that_was_overtaken_gets_the_next_permit() {
 
     assert_eq!(served_after(first).await, [false, true, false]);
     assert_eq!(served_after(second).await, [true, true, false]);
+}
+
+/// The fifth waiter's attempt fails, and its next one is slow to reach the store.
+///
+/// Covers M3.
+#[tokio::test(start_paused = true)]
+async fn waiter_that_was_overtaken_does_not_have_to_race_for_the_last_permit() {
+    let site = Site::new();
+    let writer = site.near.lock("k").acquire().await.unwrap();
+    let permit = site.far.semaphore("k", 8).fairness(Fairness::Race);
+    let mut waiters = Vec::new();
+    for _ in 0..12 {
+        waiters.push(tokio::spawn(permit.clone().retry(Backoff::fixed(10 * SECOND)).acquire()));
+        sleep(5 * ROUND_TRIP).await;
+    }
+
+    let usual = Fault::DelayAnswer(ROUND_TRIP);
+    site.faults.next(Verb::TryAcquire, 4, usual.clone());
+    site.faults.next(Verb::TryAcquire, 1, Fault::unavailable());
+    site.faults.next(Verb::TryAcquire, 3, usual);
+    site.faults.next(Verb::TryAcquire, 1, Fault::Late(3 * ROUND_TRIP));
+    writer.release().await.unwrap();
+    sleep(SECOND).await;
+
+    let served: Vec<_> = (0..12).filter(|number| waiters[*number].is_finished()).collect();
+    assert_eq!(served, Vec::from_iter(0..8));
 }
