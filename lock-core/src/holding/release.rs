@@ -186,8 +186,11 @@ impl<'a> Releaser<'a> {
         slot: &mut Slot<'_>,
     ) -> Result<ReleaseOutcome> {
         let bound = &self.hold.bound;
+        // Each permit of a semaphore has its own chain, but one break serves for all of them.
+        let is_long_ago = |since| self.hold.now().since(since) >= Transfer::LONGEST_UNBROKEN;
         let break_is_due = chain.since != Moment::NEVER
-            && self.hold.now().since(chain.since) >= Transfer::LONGEST_UNBROKEN;
+            && is_long_ago(chain.since)
+            && bound.engine.wait_queues.last_break(bound.key()).is_none_or(is_long_ago);
 
         // A hold with stray requests needs several releases, so it cannot be handed over.
         if !stray
@@ -294,7 +297,7 @@ impl<'a> Releaser<'a> {
         let key = self.hold.bound.key();
         if response == Release::Contested {
             foreign.record_seen(key, self.hold.now(), Busy::CONTESTED);
-        } else if retake == Retake::AfterBreak && wait_queues.has(key) {
+        } else if retake == Retake::AfterBreak && wait_queues.record_break(key, self.hold.now()) {
             foreign.record_seen(key, self.hold.now(), Transfer::BREAK);
         }
         if !foreign.is_empty() {

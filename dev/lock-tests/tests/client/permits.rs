@@ -118,6 +118,21 @@ async fn one_client_keeps_a_large_semaphore_busy_and_serves_every_task() {
     assert!(longest < 4 * hold, "{longest:?}");
 }
 
+/// A release, unlike a hand-over, leaves the key to other lock libraries for a moment.
+#[tokio::test(start_paused = true)]
+async fn permits_take_their_breaks_together() {
+    let site = Site::new();
+    keep_busy(&site.far.semaphore("k", 50), 200, 20 * ROUND_TRIP);
+    sleep(SECOND).await;
+    site.faults.forget_calls();
+    sleep(10 * SECOND).await;
+
+    // With a break for each permit, a third of the turns would end in a release.
+    let releases = site.faults.count(Verb::Release);
+    let hand_overs = site.faults.count(Verb::HandOver);
+    assert!(releases > 0 && 4 * releases < hand_overs, "{releases} and {hand_overs}");
+}
+
 /// Covers W2.
 #[tokio::test(start_paused = true)]
 async fn full_semaphore_costs_at_most_three_requests_per_turn() {

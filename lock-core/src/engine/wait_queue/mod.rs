@@ -40,6 +40,8 @@ struct WaitQueue {
     /// How many waiters are eligible for a hand-over. A release skips the search when this is zero.
     eligible: usize,
     permits: Permits,
+    /// When this client last left the key to other lock libraries.
+    last_break: Option<Moment>,
 }
 
 /// What the waiters in a queue jointly know about their key.
@@ -238,6 +240,16 @@ impl WaitQueues {
                 head.put(|mail| mail.should_attempt = true);
             }
         }
+    }
+
+    /// Records that the key is being left to other lock libraries, if it has local waiters. Returns
+    /// whether it has.
+    pub(crate) fn record_break(&self, key: &LockKey, now: Moment) -> bool {
+        self.lock().get_mut(key).map(|queue| queue.last_break = Some(now)).is_some()
+    }
+
+    pub(crate) fn last_break(&self, key: &LockKey) -> Option<Moment> {
+        self.lock().get(key)?.last_break
     }
 
     /// Returns whether the key has local waiters, which a new waiter must queue behind.
