@@ -102,7 +102,7 @@ impl Site {
             Step::PollsCheck => self.lose(poll(|| lease.check(Duration::ZERO).is_ok())).await,
             Step::PollsHeldUntil => self.lose(poll(|| lease.held_until().is_some())).await,
             Step::WatchesRisk => {
-                self.lose(async { while lease.at_risk().await.is_some() {} }).await
+                self.lose(async { while lease.at_risk().await.is_some() {} }).await;
             }
             Step::AwaitsToken => self.lose(lease.cancellation_token().cancelled_owned()).await,
             Step::TakesTokenAfterTheLoss => {
