@@ -89,7 +89,8 @@ async fn waiter_does_not_take_a_seat_that_another_has_taken_since_its_view() {
     for holder in &holders {
         grant(&**holder).await;
     }
-    let (first, second) = (permit(&far, 2), permit(&near, 2));
+    let first = permit(&far, 2);
+    let second = permit(&near, 2);
     let mut subscriptions = Vec::new();
     for waiter in [&first, &second] {
         let queue = waiter.as_queue().unwrap();
@@ -164,7 +165,8 @@ async fn hanging_write_does_not_hold_up_later_permits() {
         }
     });
     let store = provider(&[proxy.port], &unique_prefix()).await;
-    let (stuck, lock) = (permit(&store, 2), permit(&store, 2));
+    let stuck = permit(&store, 2);
+    let lock = permit(&store, 2);
     let stuck = tokio::spawn(async move { stuck.try_acquire().await });
     until("the write hangs", async || hangs.load(Ordering::SeqCst)).await;
 
