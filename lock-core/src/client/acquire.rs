@@ -44,7 +44,7 @@ use crate::value::{LockKey, Metadata, OwnerToken};
 /// | [`shared`](Self::shared) | exclusive | Acquires a read lock. |
 /// | [`wait_at_most`](Self::wait_at_most), [`wait_forever`](Self::wait_forever), [`no_wait`](Self::no_wait) | 60 s | How long to wait for a held key. |
 /// | [`fairness`](Self::fairness) | `Turns` if the store has a queue, otherwise `Race` | The order of waiters. |
-/// | [`retry`](Self::retry) | exponential backoff with jitter | The delays between attempts. |
+/// | [`retry`](Self::retry) | [exponential backoff with jitter](crate::Backoff) | The delays between attempts. |
 /// | [`no_renewal`](Self::no_renewal), [`auto_renew`](Self::auto_renew) | renewed | Whether the lease is renewed in the background. |
 /// | [`renew_every`](Self::renew_every) | a third of the TTL | The renewal interval. Setting it turns renewal on. |
 /// | [`renewal_timeout`](Self::renewal_timeout) | the request timeout | How long to wait for a renewal. |
@@ -58,11 +58,6 @@ use crate::value::{LockKey, Metadata, OwnerToken};
 ///
 /// A [`ClientBuilder`](crate::ClientBuilder) can change the defaults for the TTL, the wait, the
 /// fairness and the retry strategy.
-///
-/// By default, the delays between attempts grow from 10 ms to 250 ms, or from 50 ms to 2 s if the
-/// store notifies its waiters. The store's [poll
-/// interval](crate::backend::ProviderInfo::with_poll_interval) is added to each delay. That is 5 s
-/// on Kubernetes, and up to 5 s on DynamoDB and object stores.
 ///
 /// # Examples
 ///

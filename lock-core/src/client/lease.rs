@@ -120,11 +120,12 @@ impl Lease {
 
     /// Returns `true` if the lock is guaranteed to still be held (guarantee G1).
     ///
-    /// This reads the local clock and performs no I/O. It becomes `false` before the lease can
-    /// expire on the backend, even if the machine was suspended.
+    /// This performs no I/O. It becomes `false` before the lease can expire on the backend, even if
+    /// the machine was suspended.
     ///
-    /// Once any clone of a job's lease has reported a loss, here or through another method, the run
-    /// is not recorded as done (guarantee J2).
+    /// **The answer also decides whether a job counts as done.** Once any clone of a job's lease
+    /// has reported a loss, here or through another method, the run is not recorded (guarantee J2).
+    /// Check before each step, rather than after the last one.
     ///
     /// # Examples
     ///

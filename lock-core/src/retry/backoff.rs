@@ -18,7 +18,10 @@ use crate::jitter;
 /// | provider | default |
 /// |---|---|
 /// | without [hints](crate::Capability::Hints) | [`Backoff::default`], which is `exponential(10ms, 250ms).full_jitter()` |
-/// | with hints | [`Backoff::beside_hints`], which waits longer |
+/// | with hints | [`Backoff::beside_hints`], which is `exponential(50ms, 2s).full_jitter()` |
+///
+/// The store's [poll interval](crate::backend::ProviderInfo::with_poll_interval) is added to each
+/// delay. That is 5 s on Kubernetes, and up to 5 s on DynamoDB and object stores.
 ///
 /// Any duration is valid, including zero and `Duration::MAX`, and the arithmetic never overflows.
 ///
@@ -85,8 +88,7 @@ impl Backoff {
         Self::new(Shape::None)
     }
 
-    /// Creates the default strategy for providers that send release hints:
-    /// `exponential(50ms, 2s).full_jitter()`.
+    /// Creates the default strategy for providers that send release hints.
     ///
     /// The delays can be long because polling only has to cover for missed hints.
     pub fn beside_hints() -> Self {
