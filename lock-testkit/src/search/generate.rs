@@ -41,8 +41,8 @@ struct Draw {
 impl Draw {
     const KINDS: u8 = 17;
 
-    /// Makes the incident, with its duration halved this often.
-    fn incident(self, focus: &Focus, halvings: u32) -> Incident {
+    /// Makes the incidents, with their duration halved this often. Only an outage has several.
+    fn incidents(self, focus: &Focus, halvings: u32, replicas: usize) -> Vec<Incident> {
         let Self { at_ms, kind, key, replica, verb, steps, ms } = self;
         let key = focus.keys[key % focus.keys.len()];
         let ms = ms >> halvings;
@@ -52,6 +52,14 @@ impl Draw {
             3..10 if focus.is_exclusive => kind + 7,
             _ => kind,
         };
+
+        // By the time that an outage fails a wait, the replicas that can reach the store have often
+        // finished, so code that mishandles the failure meets no rival. Two thirds of the outages
+        // therefore cut off all replicas. An outage has no other use for `steps`.
+        if kind == 3 && steps >= 3 {
+            let outage = |next| Trouble::Outage { replica: (replica + next) % replicas, ms };
+            return (0..replicas).map(|next| Incident { at_ms, trouble: outage(next) }).collect();
+        }
 
         // The client absorbs most lost and late messages, so the other kinds get more of the cases.
         let trouble = match kind {
@@ -65,7 +73,7 @@ impl Draw {
             10..12 => Trouble::HolderCrash { key, steps, ms },
             _ => Trouble::HolderPause { key, steps, ms },
         };
-        Incident { at_ms, trouble }
+        vec![Incident { at_ms, trouble }]
     }
 }
 
@@ -104,13 +112,14 @@ pub(super) fn lists(
     let draws = |lengths: RangeInclusive<usize>| vec(Arc::clone(&draw), lengths);
     let most_extras = (keys.len() - 1).min(MAX_EXTRAS);
     OrShorter {
-        lists: lists_of(keys, draws(0..=MAX_INCIDENTS), draws(0..=most_extras)),
-        short_lists: Arc::new(lists_of(keys, draws(SHORT..=SHORT), draws(0..=0))),
+        lists: lists_of(keys, replicas, draws(0..=MAX_INCIDENTS), draws(0..=most_extras)),
+        short_lists: Arc::new(lists_of(keys, replicas, draws(SHORT..=SHORT), draws(0..=0))),
     }
 }
 
 fn lists_of<S: Strategy<Value = Vec<Draw>>>(
     keys: &'static [&'static str],
+    replicas: usize,
     draws: S,
     extras: S,
 ) -> impl Strategy<Value = Vec<Incident>> + use<S> {
@@ -122,10 +131,10 @@ fn lists_of<S: Strategy<Value = Vec<Draw>>>(
     let flags = [prop::bool::weighted(1.0); MAX_INCIDENTS];
 
     let parts = (draws, halvings, extras, flags, Focus::any(keys));
-    parts.prop_map(|(draws, halvings, extras, flags, focus)| {
+    parts.prop_map(move |(draws, halvings, extras, flags, focus)| {
         let draws = draws.into_iter().chain(extras.into_iter().filter(|_| focus.is_longer));
-        let kept = zip(draws, flags).filter_map(|(draw, keep)| keep.then_some(draw));
-        kept.map(|draw| draw.incident(&focus, halvings)).collect()
+        let incidents = draws.flat_map(|draw| draw.incidents(&focus, halvings, replicas));
+        zip(incidents, flags).filter_map(|(incident, keep)| keep.then_some(incident)).collect()
     })
 }
 

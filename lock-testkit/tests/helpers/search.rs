@@ -114,6 +114,28 @@ fn default_search_finds_that_a_job_of_two_milliseconds_can_run_twice() {
     assert_eq!(incidents.len(), 1, "{incidents:?}");
 }
 
+/// The replicas that wait for the first one outlast any outage of less than a TTL.
+#[test]
+fn default_search_finds_code_that_goes_ahead_without_its_lock() {
+    for seed in 1..=5 {
+        let rng_seed = RngSeed::Fixed(seed);
+        let mut runner =
+            TestRunner::new(ProptestConfig { rng_seed, max_shrink_iters: 0, ..seeded() });
+        let result = runner.run(&incidents(&["tenant"]), |incidents| {
+            let unlocked = RefCell::new(Vec::new());
+            simulate_each(&incidents, async |_, locks| {
+                let deployed = locks.lock("tenant").run(|_| sleep(2 * SECOND)).await;
+                if deployed.is_err_and(|error| error.is_unavailable()) {
+                    unlocked.borrow_mut().push(Instant::now());
+                }
+            });
+            prop_assert!(unlocked.take().is_sorted_by(|&first, &next| next > first + 2 * SECOND));
+            Ok(())
+        });
+        assert!(result.is_err(), "seed {seed} has missed it");
+    }
+}
+
 /// Returns the shrunk list that a search reports, if these lists fail.
 fn shrunk(fails: impl Fn(&[Incident]) -> bool) -> Vec<Incident> {
     let result = TestRunner::new(seeded()).run(&incidents(&["k"]), |incidents| {
