@@ -13,7 +13,7 @@ use std::slice;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use lock_core::__client::{check_seen_loss, has_task_panicked, jitter, run_work};
+use lock_core::__client::{Hosting, check_seen_loss, has_task_panicked, jitter, run_work};
 use lock_core::clock::Moment;
 use lock_core::observe::{RecipeEvent, RunOutcome};
 use lock_core::{Acquire, CancellationToken, Error, ErrorKind, Lease, LockClient, LockKey, Result};
@@ -426,6 +426,7 @@ impl Job {
         let clock = self.locks.clock();
         let limit = self.at_most.unwrap_or(Duration::MAX);
         let until = clock.now().after(limit);
+        Hosting::announce_work(lease);
         let work = run_work(slice::from_ref(lease), until, work);
 
         let ended = tokio::select! {

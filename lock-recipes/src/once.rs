@@ -10,7 +10,7 @@ use std::future::Future;
 use std::slice;
 use std::time::Duration;
 
-use lock_core::__client::run_work;
+use lock_core::__client::{Hosting, run_work};
 use lock_core::clock::Moment;
 use lock_core::observe::{RecipeEvent, RunOutcome};
 use lock_core::{Acquire, Error, ErrorKind, Lease, LockClient, LockKey, Result};
@@ -194,6 +194,7 @@ impl Once {
             };
 
             let mut report = Report::start(self);
+            Hosting::announce_work(&lease);
             // Boxed, so that its depth does not add to ours against the user's recursion limit.
             let work = || Box::pin(work(lease.clone()));
             let result = run_work(slice::from_ref(&lease), Moment::NEVER, work).await?;

@@ -32,6 +32,13 @@ impl Hosting {
         Self { holds, ..Self::on(&hosted.hold.bound.engine) }
     }
 
+    /// Tells the simulated process, if any, that a recipe is about to call its work.
+    pub fn announce_work(lease: &Lease) {
+        if let Some(host) = lease.hold.bound.engine.reporter.host() {
+            host.on_work(lease.owner());
+        }
+    }
+
     pub(super) fn on(engine: &Engine) -> Self {
         Self { host: engine.reporter.host().cloned(), holds: Vec::new() }
     }

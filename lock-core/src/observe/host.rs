@@ -5,6 +5,7 @@ use std::task::Context;
 use std::time::Duration;
 
 use super::event::Event;
+use crate::value::OwnerFingerprint;
 
 /// The simulated process in which a client runs.
 pub trait Host: fmt::Debug + Send + Sync {
@@ -21,6 +22,9 @@ pub trait Host: fmt::Debug + Send + Sync {
 
     /// Receives the events that are logged at `DEBUG` or above, in the task that causes them.
     fn on_event(&self, event: &Event);
+
+    /// Learns that a job or a `Once` is about to call its work, under this owner's lock.
+    fn on_work(&self, owner: OwnerFingerprint);
 
     /// Returns for how long the failure of this acquisition is kept from its caller, if at all.
     fn delay_of_failure(&self, id: u64) -> Option<Duration>;

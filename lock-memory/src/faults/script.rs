@@ -127,23 +127,26 @@ pub struct Faults {
 #[derive(Debug, Default)]
 struct Script {
     /// One-shot faults, each consumed by a single call.
-    faults: VecDeque<(Verb, Fault, Option<Report>)>,
+    faults: VecDeque<(Verb, Fault)>,
     /// Permanent faults, applied when `faults` has none for a call.
     permanent: Vec<(Verb, Fault)>,
     /// While this is set, every call fails and the other faults wait.
     is_down: bool,
     calls: Vec<Call>,
-    is_unlogged: bool,
+    /// Replaces the log of calls.
+    watcher: Option<Watcher>,
     /// Keeps muted subscriptions open.
     muted: Vec<SignalSender>,
 }
 
-/// A function that is told the key of the call that a fault hits.
-struct Report(Box<dyn FnOnce(&LockKey) + Send>);
+/// A function that is told of each call that a one-shot fault hits.
+struct Watcher(Box<Watch>);
 
-impl fmt::Debug for Report {
+type Watch = dyn Fn(Verb, &LockKey, &Fault) + Send;
+
+impl fmt::Debug for Watcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Report")
+        f.write_str("Watcher")
     }
 }
 
@@ -153,10 +156,11 @@ impl Faults {
         Self::default()
     }
 
-    /// Creates an empty script that saves the time of logging its calls. It is not public API.
+    /// Creates an empty script that logs no calls, but reports those that a fault from
+    /// [`next`](Self::next) hits. It is not public API.
     #[doc(hidden)]
-    pub fn __unlogged() -> Self {
-        let script = Script { is_unlogged: true, ..Script::default() };
+    pub fn __watched(watch: impl Fn(Verb, &LockKey, &Fault) + Send + 'static) -> Self {
+        let script = Script { watcher: Some(Watcher(Box::new(watch))), ..Script::default() };
         Self { script: Arc::new(Mutex::new(script)) }
     }
 
@@ -182,18 +186,7 @@ impl Faults {
     /// # }
     /// ```
     pub fn next(&self, verb: Verb, calls: usize, fault: Fault) {
-        self.script().faults.extend((0..calls).map(|_| (verb, fault.clone(), None)));
-    }
-
-    /// Like [`next`](Self::next) for one call, which is reported. It is not public API.
-    #[doc(hidden)]
-    pub fn __next_reported(
-        &self,
-        verb: Verb,
-        fault: Fault,
-        report: impl FnOnce(&LockKey) + Send + 'static,
-    ) {
-        self.script().faults.push_back((verb, fault, Some(Report(Box::new(report)))));
+        self.script().faults.extend((0..calls).map(|_| (verb, fault.clone())));
     }
 
     /// Injects a fault into every call of an operation, until [`clear`](Faults::clear) is called.
@@ -297,19 +290,19 @@ impl Faults {
     pub(super) fn begin(&self, verb: Verb, key: &LockKey, at: Moment) -> (usize, Option<Fault>) {
         let mut script = self.script();
         let index = script.calls.len();
-        if !script.is_unlogged {
+        if script.watcher.is_none() {
             script.calls.push(Call { at, verb, key: key.clone(), answer: None });
         }
         if script.is_down {
             return (index, Some(Fault::unavailable()));
         }
-        let position = script.faults.iter().position(|(one, ..)| *one == verb);
-        let Some((_, fault, report)) = position.and_then(|at| script.faults.remove(at)) else {
+        let position = script.faults.iter().position(|(one, _)| *one == verb);
+        let Some((_, fault)) = position.and_then(|at| script.faults.remove(at)) else {
             let permanent = script.permanent.iter().find(|(one, _)| *one == verb);
             return (index, permanent.map(|(_, fault)| fault.clone()));
         };
-        if let Some(Report(report)) = report {
-            report(key);
+        if let Some(Watcher(watch)) = &script.watcher {
+            watch(verb, key, &fault);
         }
         (index, Some(fault))
     }

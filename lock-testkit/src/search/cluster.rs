@@ -1,21 +1,21 @@
 //! One run: a store, the replicas that share it, and the injection of incidents.
 
 use std::array;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use lock_core::__client::{Hosting, with_host};
-use lock_core::__private::spawn;
+use lock_core::__private::{locked, spawn};
 use lock_core::backend::Inspect as _;
 use lock_core::clock::TokioClock;
 use lock_core::{ClientBuilder, LockClient};
-use lock_memory::{Fault, MemoryProvider, Verb};
+use lock_memory::{Fault, MemoryProvider};
 use tokio::time::sleep;
 
 use super::deadlock::History;
 use super::incident::{Incident, Trouble};
 use super::join::join;
-use super::keys::{Keys, stands_for};
+use super::keys::stands_for;
 use super::link::Link;
 use super::replica::{Process, Replica, Stop};
 use super::timeline::Timeline;
@@ -44,10 +44,11 @@ impl<const REPLICAS: usize> Cluster<REPLICAS> {
         let clock = TokioClock::starting_at(SystemTime::UNIX_EPOCH + START);
         let world = Arc::new(World {
             store: MemoryProvider::builder().clock(clock).as_stand_in().build(),
-            keys: Keys::default(),
+            keys: Mutex::default(),
             traps: Mutex::new(incidents.iter().filter_map(trap).collect()),
             timeline: Arc::new(timeline),
             history: Mutex::new(history),
+            outlived: OnceLock::new(),
         });
         let replica = |number| Arc::new(Replica::new(number, Arc::clone(&world.timeline)));
 
@@ -97,29 +98,35 @@ impl<const REPLICAS: usize> Cluster<REPLICAS> {
     async fn inject(self, incident: Incident) {
         let millis = Duration::from_millis;
         let stop = |replica: usize, stop| self.replicas[replica].stop(stop, format_args!(""));
+        let spoil =
+            |replica: usize, verb, fault| self.replicas[replica].network.next(verb, 1, fault);
         sleep(millis(incident.at_ms)).await;
 
         match incident.trouble {
             Trouble::Expiry { key } => self.expire(key).await,
             Trouble::Outage { replica, ms } => self.cut_off(replica, millis(ms)).await,
-            Trouble::LostResponse { replica, verb } => self.spoil(replica, verb, Fault::LoseAnswer),
+            Trouble::LostResponse { replica, verb } => spoil(replica, verb, Fault::LoseAnswer),
             Trouble::LateResponse { replica, verb, ms } => {
-                self.spoil(replica, verb, Fault::DelayAnswer(millis(ms)));
+                spoil(replica, verb, Fault::DelayAnswer(millis(ms)));
             }
             Trouble::LateRequest { replica, verb, ms } => {
-                self.spoil(replica, verb, Fault::Late(millis(ms)));
+                spoil(replica, verb, Fault::Late(millis(ms)));
             }
             Trouble::Crash { replica, ms } => stop(replica, Stop::Crash(millis(ms))),
             Trouble::Pause { replica, ms } => stop(replica, Stop::Pause(millis(ms))),
             // Their traps exist from the start, so that they can catch the very first grant.
-            Trouble::HolderCrash { .. } | Trouble::HolderPause { .. } => {}
+            Trouble::HolderCrash { key, .. } | Trouble::HolderPause { key, .. } => {
+                self.world.timeline.name(key);
+            }
         }
     }
 
     /// Ends the leases on the keys for which this name stands.
     async fn expire(&self, name: &str) {
         let World { store, keys, timeline, .. } = &*self.world;
-        for key in keys.all().iter().filter(|key| stands_for(name, key.as_str())) {
+        timeline.name(name);
+        let keys = locked(keys).clone();
+        for key in keys.iter().filter(|key| stands_for(name, key.as_str())) {
             let occupancy = store.inspect(key).await.expect("the memory store does not fail");
             occupancy.holders().iter().for_each(|holder| timeline.expiry(holder.owner()));
             store.expire_now(key);
@@ -134,25 +141,7 @@ impl<const REPLICAS: usize> Cluster<REPLICAS> {
         timeline.incident(replica, time, format_args!("is cut off from the store for {time:?}"));
         sleep(time).await;
         network.set_down(false);
-        timeline.note(replica, format_args!("can reach the store again"));
-    }
-
-    /// Makes a fault wait for the replica's next request of this kind.
-    fn spoil(&self, replica: usize, verb: Verb, fault: Fault) {
-        let (what, time) = match fault {
-            Fault::DelayAnswer(time) => (format!("its response is {time:?} late"), time),
-            Fault::Late(time) => (format!("it arrives {time:?} late"), time),
-            _ => ("its response is lost".to_owned(), Duration::ZERO),
-        };
-        let timeline = Arc::clone(&self.world.timeline);
-        self.replicas[replica].network.__next_reported(verb, fault, move |key| {
-            let key = key.as_str();
-            timeline.incident(
-                replica,
-                time,
-                format_args!("sends {verb:?} for {key:?}, and {what}"),
-            );
-        });
+        timeline.note(replica, None, format_args!("can reach the store again"));
     }
 }
 

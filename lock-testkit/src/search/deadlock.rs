@@ -19,6 +19,8 @@ use lock_core::{ErrorKind, LockKey};
 use tokio::task;
 use tokio::time::Instant;
 
+use super::timeline::Timeline;
+
 /// How long a cycle must have lasted, with no incident in effect. It is less than the 30 seconds
 /// for which a lock set waits, or no deadlock with a set would count.
 const STUCK_FOR: Duration = Duration::from_secs(20);
@@ -49,6 +51,8 @@ struct Claim {
     within: Vec<u64>,
     /// Whether its task runs work under it, in which case the task's other waits are unrelated.
     has_work: bool,
+    /// Whether a crash has stopped its work or its task.
+    is_stopped: bool,
     wait: Option<Span>,
     hold: Option<Span>,
 }
@@ -82,6 +86,18 @@ impl History {
 
     pub(super) fn leave(&mut self, holds: &[u64]) {
         self.working_under.truncate(self.working_under.len().saturating_sub(holds.len()));
+    }
+
+    /// Notes that a crash has stopped the work under these locks, and the current spawned task.
+    pub(super) fn stop(&mut self, holds: &[u64]) {
+        let task = task::try_id();
+        for claim in self.claims.values_mut() {
+            claim.is_stopped |= holds.contains(&claim.id) || task.is_some() && claim.task == task;
+        }
+    }
+
+    pub(super) fn is_stopped(&self, event: &Event) -> bool {
+        event.id().and_then(|id| self.claims.get(&id)).is_some_and(|claim| claim.is_stopped)
     }
 
     /// Adds an event. `calm_for` returns for how long no incident has been in effect.
@@ -128,20 +144,23 @@ impl History {
     }
 
     /// Describes the run's first deadlock, if it had one, and returns when a wait in it failed.
-    pub(super) fn deadlock(&self) -> Option<(String, Instant)> {
+    pub(super) fn deadlock(&self, timeline: &Timeline) -> Option<(String, Instant)> {
         self.suspects.iter().find_map(|&(failed, at)| {
             let cycle = self.cycle(at, STUCK_FOR, |(holder, waiter)| {
                 let is_nested = waiter.id != failed && waiter.within.contains(&holder.id);
                 is_nested || may_depend((holder, waiter)) && has_followed((holder, waiter))
             });
-            cycle.iter().any(|(_, waiter)| waiter.id == failed).then(|| (describe(&cycle), at))
+            cycle
+                .iter()
+                .any(|(_, waiter)| waiter.id == failed)
+                .then(|| (describe(&cycle, timeline), at))
         })
     }
 
     /// Describes the replicas that wait for each other now, which need not be a deadlock.
-    pub(super) fn current_cycle(&self) -> Option<String> {
+    pub(super) fn current_cycle(&self, timeline: &Timeline) -> Option<String> {
         let cycle = self.cycle(Instant::now(), Duration::ZERO, |_| true);
-        (!cycle.is_empty()).then(|| describe(&cycle))
+        (!cycle.is_empty()).then(|| describe(&cycle, timeline))
     }
 
     /// Returns whether a lock that is being released has work, which is not what releases it.
@@ -196,6 +215,7 @@ impl History {
             mode: event.mode(),
             within: self.working_under.clone(),
             has_work: false,
+            is_stopped: false,
             wait: None,
             hold: None,
         })
@@ -242,10 +262,12 @@ fn is_blocked(waiter: &Claim, pairs: &[Pair<'_>]) -> bool {
     }
 }
 
-fn describe(cycle: &[Pair<'_>]) -> String {
+/// Describes a cycle, and makes the timeline keep the lines of its keys.
+fn describe(cycle: &[Pair<'_>], timeline: &Timeline) -> String {
     let mut parts = Vec::from_iter(cycle.iter().map(|(holder, waiter)| {
         let held = holder.key.as_str();
         let wanted = waiter.key.as_str();
+        timeline.name(held);
         format!("replica {} holds {held:?} and waits for {wanted:?}", holder.replica)
     }));
     parts.sort();

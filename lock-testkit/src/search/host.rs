@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use lock_core::__client::Host;
 use lock_core::__private::locked;
-use lock_core::observe::Event;
+use lock_core::OwnerFingerprint;
+use lock_core::observe::{Event, EventKind};
 
+use super::keys::is_marker;
 use super::link::Link;
 
 impl Host for Link {
@@ -23,6 +25,10 @@ impl Host for Link {
             }
             match process.poll_alive(context) {
                 Poll::Ready(true) => {}
+                Poll::Ready(false) if !process.has_crashed_earlier() => {
+                    locked(&world.history).stop(holds);
+                    return false;
+                }
                 status => return status.is_pending(),
             }
         }
@@ -40,7 +46,17 @@ impl Host for Link {
         // A crash drops the process's futures, which a real one could not react to.
         if !process.has_crashed() {
             world.timeline.event(replica, event);
+        } else if matches!(event.kind(), EventKind::HoldEnded { .. })
+            && process.has_crashed_earlier()
+            && !is_marker(event.key().as_str())
+            && !locked(&world.history).is_stopped(event)
+        {
+            world.outlived.get_or_init(|| event.key().clone());
         }
+    }
+
+    fn on_work(&self, owner: OwnerFingerprint) {
+        self.world.timeline.work(owner);
     }
 
     fn delay_of_failure(&self, id: u64) -> Option<Duration> {

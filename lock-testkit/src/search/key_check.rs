@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, Weak};
 
 use lock_core::__private::locked;
+use lock_core::LockKey;
 use proptest::strategy::{NewTree, Strategy};
 use proptest::test_runner::TestRunner;
 
 use super::incident::Incident;
-use super::keys::{Keys, stands_for};
+use super::keys::{is_marker, stands_for};
 
 /// How many of the locked keys the message lists.
 const MAX_EXAMPLES: usize = 20;
@@ -34,6 +35,7 @@ pub(super) struct KeyCheck<S> {
 struct Tally {
     runs: u32,
     has_run_undisturbed: bool,
+    has_printed_notice: bool,
     unused: Vec<&'static str>,
     examples: BTreeSet<String>,
 }
@@ -57,19 +59,25 @@ impl<S: Strategy> Strategy for KeyCheck<S> {
 }
 
 /// Adds a run to the search on this thread, if there is one.
-pub(super) fn report_run(incidents: &[Incident], keys: &Keys) {
+pub(super) fn report_run(incidents: &[Incident], keys: &BTreeSet<LockKey>) {
     let Some(tally) = CURRENT.with_borrow(Weak::upgrade) else { return };
     let mut tally = locked(&tally);
     tally.runs = tally.runs.saturating_add(1);
     tally.has_run_undisturbed |= incidents.is_empty();
 
-    for key in keys.all() {
+    for key in keys {
         tally.unused.retain(|name| !stands_for(name, key.as_str()));
         // A marker would be bad advice.
-        if tally.examples.len() < MAX_EXAMPLES && !key.as_str().contains("/done/") {
+        if tally.examples.len() < MAX_EXAMPLES && !is_marker(key.as_str()) {
             tally.examples.insert(key.to_string());
         }
     }
+}
+
+/// Returns `true` once in each search on this thread, and always outside a search.
+pub(super) fn is_first_notice() -> bool {
+    let tally = CURRENT.with_borrow(Weak::upgrade);
+    tally.is_none_or(|tally| !std::mem::replace(&mut locked(&tally).has_printed_notice, true))
 }
 
 impl Tally {

@@ -1,24 +1,4 @@
-//! The keys that a run has tried to lock, and which of them an incident's key stands for.
-
-use std::collections::BTreeSet;
-use std::sync::Mutex;
-
-use lock_core::__private::locked;
-use lock_core::LockKey;
-
-/// The keys that the store has been asked for in one run.
-#[derive(Debug, Default)]
-pub(super) struct Keys(Mutex<BTreeSet<LockKey>>);
-
-impl Keys {
-    pub(super) fn insert(&self, key: &LockKey) {
-        locked(&self.0).insert(key.clone());
-    }
-
-    pub(super) fn all(&self) -> Vec<LockKey> {
-        locked(&self.0).iter().cloned().collect()
-    }
-}
+//! Which keys a recipe uses, and which of them an incident's key stands for.
 
 /// Returns whether `key` is `name` itself, or a lock that a recipe of that name takes.
 ///
@@ -29,6 +9,17 @@ pub(super) fn stands_for(name: &str, key: &str) -> bool {
     let scoped = rest.strip_prefix("for/").and_then(|rest| rest.split_once('/'));
     let unscoped = scoped.map_or(rest, |(_scope, rest)| rest);
     rest == "gate" || unscoped.starts_with("run/")
+}
+
+/// Returns whether a key looks like that of a recipe's marker.
+pub(super) fn is_marker(key: &str) -> bool {
+    key.contains("/done/") || key.ends_with("/pause")
+}
+
+/// Returns the name of the recipe that has keys like this one, or else the key itself.
+pub(super) fn subject(key: &str) -> &str {
+    let ends = ["/for/", "/run/", "/done/"].into_iter().filter_map(|part| key.find(part));
+    ends.min().map_or(key, |end| &key[..end])
 }
 
 /// Returns what follows `name/` in a key.

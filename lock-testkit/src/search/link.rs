@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
+use lock_core::__private::locked;
 use lock_core::backend::{
     Attempt, Claim, Effect, FencingFloor, Grant, HandOver, Hints, ProviderInfo, Queue, Release,
     Renewal, Subscription, Transfer, Ttl, ValueWrite, Values, async_trait,
 };
 use lock_core::{
-    Error, ErrorKind, FencedValue, FencingToken, Lock, LockKey, LockProvider, OwnerFingerprint,
-    Result, ValueSnapshot, ValueVersion, forward,
+    Error, ErrorKind, FencedValue, FencingToken, Lock, LockKey, LockProvider, Result,
+    ValueSnapshot, ValueVersion, forward,
 };
 use lock_memory::MemoryProvider;
 use tokio::task::yield_now;
@@ -60,9 +61,8 @@ impl LockProvider for Link {
     }
 
     fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
-        let key = claim.key().clone();
-        let owner = claim.owner_token().fingerprint();
-        Arc::new(LinkedLock { link: self.clone(), key, owner, lock: self.world.store.lock(claim) })
+        let lock = self.world.store.lock(claim.clone());
+        Arc::new(LinkedLock { link: self.clone(), claim, lock })
     }
 
     // The faults around a link hide both of these from the client.
@@ -92,34 +92,33 @@ impl Values for Link {
 #[derive(Debug)]
 struct LinkedLock {
     link: Link,
-    key: LockKey,
-    owner: OwnerFingerprint,
+    claim: Claim,
     lock: Arc<dyn Lock>,
 }
 
 impl LinkedLock {
     async fn attempt(&self, request: impl Future<Output = Result<Attempt>>) -> Result<Attempt> {
-        self.link.reach_to_write(&self.key).await?;
-        self.link.world.keys.insert(&self.key);
+        self.link.reach_to_write(self.claim.key()).await?;
+        locked(&self.link.world.keys).insert(self.claim.key().clone());
         let attempt = request.await?;
         if let Attempt::Granted(grant) = attempt {
-            self.report_grant(self.owner, grant);
+            self.report_grant(&self.claim, grant);
         }
         Ok(attempt)
     }
 
     async fn give_up<T>(&self, request: impl Future<Output = Result<T>>) -> Result<T> {
         let Link { world, process } = &self.link;
-        self.link.reach_to_write(&self.key).await?;
+        self.link.reach_to_write(self.claim.key()).await?;
         let response = request.await?;
-        world.each_trap(|trap| trap.after_release(&process.replica, &self.key));
+        world.each_trap(|trap| trap.after_release(&process.replica, self.claim.key()));
         Ok(response)
     }
 
-    fn report_grant(&self, owner: OwnerFingerprint, grant: Grant) {
+    fn report_grant(&self, claim: &Claim, grant: Grant) {
         let Link { world, process } = &self.link;
-        world.timeline.grant(process.replica.number, &self.key, owner, grant);
-        world.each_trap(|trap| trap.after_grant(&process.replica, &self.key));
+        world.timeline.grant(process.replica.number, claim, grant);
+        world.each_trap(|trap| trap.after_grant(&process.replica, claim.key()));
     }
 }
 
@@ -138,7 +137,7 @@ impl Lock for LinkedLock {
     async fn release(&self) -> Result<Release> {
         let release = self.give_up(self.lock.release()).await?;
         if release != Release::NotHeld {
-            self.link.world.timeline.release(self.owner);
+            self.link.world.timeline.release(&self.claim);
         }
         Ok(release)
     }
@@ -175,8 +174,8 @@ impl HandOver for LinkedLock {
         let request = self.lock.as_hand_over().ok_or_else(missing)?.hand_over(next);
         let transfer = self.give_up(request).await?;
         if let Transfer::Granted { grant, .. } = transfer {
-            self.link.world.timeline.release(self.owner);
-            self.report_grant(next.owner_token().fingerprint(), grant);
+            self.link.world.timeline.release(&self.claim);
+            self.report_grant(next, grant);
         }
         Ok(transfer)
     }

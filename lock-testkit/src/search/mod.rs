@@ -7,6 +7,11 @@
 //! timeline to standard error. Runs print nothing while proptest is trying or shrinking a list from
 //! `incidents` on their thread.
 //!
+//! If an incident or a deadlock names a key, the timeline keeps every line of that key. Of the other
+//! keys, it keeps only losses, failed waits and takeovers, and counts the rest. It always leaves out
+//! the recipes' probes for their markers, and repeated polls. Set `LOCK_TESTKIT_FULL_TIMELINE=1` to print every line as
+//! it happens, among your own output.
+//!
 //! Use a [`Search`] to change the number of replicas, their clients' options or the timing.
 //!
 //! # Examples
@@ -39,6 +44,7 @@
 
 mod cluster;
 mod deadlock;
+mod digest;
 mod generate;
 mod host;
 mod incident;
@@ -54,11 +60,12 @@ mod trap;
 mod world;
 
 use std::convert::identity;
+use std::io::Write as _;
 use std::pin::pin;
 use std::time::Duration;
 
 use lock_core::__private::locked;
-use lock_core::{ClientBuilder, LockClient};
+use lock_core::{ClientBuilder, LockClient, LockKey};
 pub use lock_memory::Verb;
 use proptest::strategy::Strategy;
 use tokio::runtime::{Builder, Handle};
@@ -69,7 +76,8 @@ use deadlock::History;
 pub use incident::{Incident, Trouble};
 use key_check::KeyCheck;
 use searching::Searching;
-use timeline::Timeline;
+use timeline::{Printer, Timeline};
+use world::World;
 
 /// Generates lists of incidents for a service that locks these keys.
 ///
@@ -169,6 +177,8 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
     }
 
     /// Sets the options of every replica's client, such as its TTL.
+    ///
+    /// Keep the default wait, because one under 20 seconds hides [deadlocks](Self::allow_deadlocks).
     pub const fn client(mut self, options: fn(ClientBuilder) -> ClientBuilder) -> Self {
         self.client = options;
         self
@@ -216,7 +226,8 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
     ///
     /// Lost responses and delays hit acquisitions, renewals, releases, hand-overs and writes of
     /// fenced values. For a job, an election or a `Once`, give its name as the key. If there are
-    /// several keys, most lists concentrate on up to three of them.
+    /// several keys, most lists concentrate on up to three of them. Most outages cut off all
+    /// replicas at once, with an incident for each.
     ///
     /// If no run of a search has locked one of the keys, proptest aborts before the last case, with
     /// a message that lists the keys that were locked. This catches a mistyped key, provided that
@@ -254,7 +265,8 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
     /// includes its code between `acquire` and `release`, and any task that the work starts with
     /// `tokio::spawn`. What a task owns outside the work is not dropped by a crash, so it must not
     /// hold a mutex of your fakes across such a call. The closure of `run_blocking` takes no
-    /// simulated time, and is never interrupted.
+    /// simulated time, and is never interrupted. If a guard outlives a crash in this way, the search
+    /// prints one notice to standard error, even if the test passes.
     ///
     /// Each call has its own runtime with paused time, and a new memory store that the replicas
     /// share and that claims [`CrossProcess`](lock_core::Capability::CrossProcess). The same
@@ -324,18 +336,24 @@ impl<const REPLICAS: usize> Search<REPLICAS> {
             let is_replay = !Searching::is_under_way();
             let timeline = if is_replay { Timeline::printed() } else { Timeline::silent() };
             let cluster = Cluster::start(incidents, self.client, timeline, (self.history)());
+            let World { keys, timeline, history, outlived, .. } = &*cluster.world;
+            let _printer = Printer(timeline);
 
             // The service outlives the timeout, so that its waits can be described.
             let mut service = pin!(service(&cluster));
             let finished = timeout(self.limit, &mut service).await;
-            key_check::report_run(incidents, &cluster.world.keys);
+            key_check::report_run(incidents, &locked(keys));
+            if let Some(key) = outlived.get().filter(|_| is_replay || key_check::is_first_notice())
+            {
+                print_notice(key);
+            }
 
-            let history = locked(&cluster.world.history);
-            match history.deadlock() {
-                Some((cycle, end)) => {
-                    Err(deadlock_message(&cycle, cluster.world.timeline.seconds_at(end)))
+            let history = locked(history);
+            match history.deadlock(timeline) {
+                Some((cycle, end)) => Err(deadlock_message(&cycle, timeline.seconds_at(end))),
+                None => {
+                    finished.map_err(|_| limit_message(self.limit, history.current_cycle(timeline)))
                 }
-                None => finished.map_err(|_| limit_message(self.limit, history.current_cycle())),
             }
         });
         match finished {
@@ -349,6 +367,17 @@ impl<const REPLICAS: usize> Default for Search<REPLICAS> {
     fn default() -> Self {
         Self::new()
     }
+}
+
+fn print_notice(key: &LockKey) {
+    // libtest captures `eprintln!`, and would show nothing if the test passes.
+    let _ = writeln!(
+        std::io::stderr(),
+        "note: a guard of {:?} outlived its replica's crash, because the search cannot stop a \
+         spawned task between `acquire` and `release`; to find bugs in that code, pass it to `run` \
+         or `LockGuard::run`",
+        key.as_str()
+    );
 }
 
 fn deadlock_message(cycle: &str, end: f64) -> String {

@@ -9,8 +9,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use lock_core::__private::{locked, spawn};
-use lock_memory::Faults;
-use tokio::time::sleep;
+use lock_memory::{Fault, Faults};
+use tokio::time::{Instant, sleep};
 
 use super::timeline::Timeline;
 
@@ -30,7 +30,7 @@ pub(super) struct Replica {
     timeline: Arc<Timeline>,
     /// The crashes and pauses in progress. The replica runs again when the last one has ended.
     stops: AtomicUsize,
-    crashes: AtomicUsize,
+    crashes: Mutex<Vec<Instant>>,
     sleepers: Mutex<Sleepers>,
 }
 
@@ -47,10 +47,10 @@ impl Replica {
     pub(super) fn new(number: usize, timeline: Arc<Timeline>) -> Self {
         Self {
             number,
-            network: Faults::__unlogged(),
+            network: network(number, Arc::clone(&timeline)),
             timeline,
             stops: AtomicUsize::new(0),
-            crashes: AtomicUsize::new(0),
+            crashes: Mutex::default(),
             sleepers: Mutex::default(),
         }
     }
@@ -59,20 +59,23 @@ impl Replica {
     /// that in the timeline.
     pub(super) fn stop(self: &Arc<Self>, stop: Stop, when: Arguments<'_>) {
         self.stops.fetch_add(1, Relaxed);
-        self.crashes.fetch_add(usize::from(matches!(stop, Stop::Crash(_))), Relaxed);
+        if let Stop::Crash(_) = stop {
+            locked(&self.crashes).push(Instant::now());
+        }
         self.wake();
 
         let (what, time) = match stop {
             Stop::Crash(time) => ("crashes and stays down", time),
             Stop::Pause(time) => ("is paused", time),
         };
-        self.timeline.incident(self.number, time, format_args!("{what} for {time:?}{when}"));
+        let end = self.timeline.seconds_at(Instant::now()) + time.as_secs_f64();
+        self.timeline.incident(self.number, time, format_args!("{what} until {end:.3}{when}"));
 
         let replica = Arc::clone(self);
         spawn(async move {
             sleep(time).await;
             if replica.stops.fetch_sub(1, Relaxed) == 1 {
-                replica.timeline.note(replica.number, format_args!("runs again"));
+                replica.timeline.note(replica.number, None, format_args!("runs again"));
             }
             replica.wake();
         });
@@ -82,7 +85,7 @@ impl Replica {
     pub(super) async fn start(self: &Arc<Self>) -> Process {
         let immortal = self.immortal();
         poll_fn(|context| immortal.poll_alive(context)).await;
-        Process { crashes: Some(self.crashes.load(Relaxed)), ..immortal }
+        Process { crashes: Some(locked(&self.crashes).len()), ..immortal }
     }
 
     /// Returns a process to which a crash is only a pause.
@@ -94,6 +97,20 @@ impl Replica {
         let Sleepers { wakers, .. } = std::mem::take(&mut *locked(&self.sleepers));
         wakers.into_iter().for_each(Waker::wake);
     }
+}
+
+/// Returns the faults between a replica and the store, which tell the timeline when they strike.
+fn network(replica: usize, timeline: Arc<Timeline>) -> Faults {
+    Faults::__watched(move |verb, key, fault| {
+        let (what, time) = match *fault {
+            Fault::DelayAnswer(time) => (format!("its response is {time:?} late"), time),
+            Fault::Late(time) => (format!("it arrives {time:?} late"), time),
+            _ => ("its response is lost".to_owned(), Duration::ZERO),
+        };
+        let key = key.as_str();
+        timeline.name(key);
+        timeline.incident(replica, time, format_args!("sends {verb:?} for {key:?}, and {what}"));
+    })
 }
 
 /// One life of a replica, with its own client.
@@ -118,6 +135,11 @@ impl Process {
         self.status() == Poll::Ready(false)
     }
 
+    /// Returns whether time has passed since the process crashed.
+    pub(super) fn has_crashed_earlier(&self) -> bool {
+        self.crashed_at().is_some_and(|crash| crash < Instant::now())
+    }
+
     /// Waits until the process has crashed.
     pub(super) async fn crash(&self) {
         poll_fn(|context| match self.poll_alive(context) {
@@ -137,8 +159,12 @@ impl Process {
         self.status()
     }
 
+    fn crashed_at(&self) -> Option<Instant> {
+        locked(&self.replica.crashes).get(self.crashes?).copied()
+    }
+
     fn status(&self) -> Poll<bool> {
-        if self.crashes.is_some_and(|at_start| at_start < self.replica.crashes.load(Relaxed)) {
+        if self.crashed_at().is_some() {
             Poll::Ready(false)
         } else if self.replica.stops.load(Relaxed) > 0 {
             Poll::Pending

@@ -3,12 +3,15 @@
 use std::sync::OnceLock;
 
 use leasehold::recipes::{Election, Job, LockSet, Occurrence, Once, Schedule};
-use leasehold::testkit::search::{Incident, Trouble::*};
+use leasehold::testkit::search::{Incident, Search, Trouble::*, incidents, simulate_each};
 use leasehold::{LockClient, Result};
+use proptest::test_runner::{Config, TestRunner};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::SECOND;
 use super::stops::{Log, MILLI, at, log_of};
+use super::timeline::{child, stderr_of};
+use super::{SECOND, seeded};
 
 /// The ways to run work under the key `k`.
 #[derive(Clone, Copy, Debug)]
@@ -150,4 +153,73 @@ fn call_that_begins_after_a_crash_never_returns() {
         let log = log_of_spawned(call, &[at(500, Crash { replica: 0, ms: 1 })]);
         assert_eq!(log, [], "{call:?}");
     }
+}
+
+/// Runs a short search of a service with the key `k`.
+fn search<T>(service: impl AsyncFn(LockClient) -> T) {
+    let mut runner = TestRunner::new(Config { cases: 100, ..seeded() });
+    let result = runner.run(&incidents(&["k"]), |incidents| {
+        simulate_each(&incidents, async |_, locks| service(locks).await);
+        Ok(())
+    });
+    result.unwrap();
+}
+
+async fn hold(locks: LockClient, seconds: u32) -> Result<()> {
+    let guard = locks.lock("k").acquire().await?;
+    sleep(seconds * SECOND).await;
+    guard.release().await
+}
+
+#[test]
+#[ignore = "another test runs it in a child process"]
+fn searches_of_spawned_guards() {
+    // The second guard's lease runs out before its release.
+    search(async |locks| tokio::spawn(hold(locks, 5)).await);
+    search(async |locks| tokio::spawn(hold(locks, 100)).await);
+}
+
+#[test]
+fn guard_that_outlives_a_crash_gets_one_notice_per_search_although_the_test_passes() {
+    let printed = stderr_of(&mut child("spawned::searches_of_spawned_guards"));
+    assert_eq!(printed.lines().count(), 2, "{printed}");
+    for line in printed.lines() {
+        assert!(line.starts_with(r#"note: a guard of "k" outlived its replica's crash"#), "{line}");
+        assert!(line.ends_with("pass it to `run` or `LockGuard::run`"), "{line}");
+    }
+}
+
+#[test]
+#[ignore = "another test runs it in a child process"]
+fn runs_whose_code_is_stopped() {
+    let crash = [at(5_015, Crash { replica: 0, ms: 1 })];
+    for call in CALLS {
+        log_of_spawned(call, &crash);
+    }
+
+    // A guard in the replica's own future, or in a task that it aborts, ends with the crash.
+    search(async |locks| hold(locks, 5).await);
+    search(async |locks| JoinSet::from_iter([hold(locks, 5)]).join_all().await);
+
+    // A set has its first key while it waits for the second.
+    search(async |locks| {
+        let set = LockSet::new(&locks, ["k", "l"]).run(|_| sleep(SECOND));
+        tokio::join!(tokio::spawn(set), locks.lock("l").run(|_| sleep(5 * SECOND)))
+    });
+
+    // The job keeps the guard of its pause marker in a task of its own.
+    log_of(&crash, async |locks, log| {
+        let job = Job::builder(&locks, "k").at_least(60 * SECOND).build().unwrap();
+        sleep(5 * SECOND).await;
+        let _run = job.run(Occurrence::named("1"), |_| work(log.clone())).await;
+        sleep(200 * SECOND).await;
+    });
+
+    // `simulate` does not claim to stop any code.
+    Search::<1>::new().simulate(&crash, async |[locks]| tokio::spawn(hold(locks, 10)).await).ok();
+}
+
+#[test]
+fn code_that_a_crash_stops_gets_no_notice() {
+    assert_eq!(stderr_of(&mut child("spawned::runs_whose_code_is_stopped")), "");
 }

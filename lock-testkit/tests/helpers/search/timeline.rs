@@ -1,8 +1,11 @@
 //! What a replay prints. The runs are in a child process, whose output can be read.
 
 use std::cell::RefCell;
+use std::io;
+use std::panic::catch_unwind;
 use std::process::Command;
 
+use leasehold::recipes::{Job, Occurrence, Once};
 use leasehold::testkit::search::{Search, Trouble::*, Verb::*, incidents, simulate_each};
 use proptest::test_runner::{TestError, TestRunner};
 use tokio::time::sleep;
@@ -10,12 +13,22 @@ use tokio::time::sleep;
 use super::stops::at;
 use super::{SECOND, seeded};
 
+const FULL: &str = "LOCK_TESTKIT_FULL_TIMELINE";
+
 /// Runs one of the ignored tests below, and returns its standard error.
 fn printed_by(test: &str) -> String {
-    let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--ignored", "--nocapture", "--exact", &format!("search::timeline::{test}")])
-        .output()
-        .unwrap();
+    stderr_of(child(&format!("timeline::{test}")).arg("--nocapture"))
+}
+
+/// Returns the command that runs an ignored test of the module `search`.
+pub(super) fn child(test: &str) -> Command {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--ignored", "--exact", &format!("search::{test}")]).env_remove(FULL);
+    command
+}
+
+pub(super) fn stderr_of(command: &mut Command) -> String {
+    let output = command.output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stderr).unwrap()
 }
@@ -78,23 +91,160 @@ fn replay_of_every_kind() {
 #[test]
 fn incidents_are_shown_where_they_take_effect() {
     let expected = r#"Timeline, in seconds; `!` marks an incident:
-    0.000   replica 0 is granted "k" (token 1)
+    0.000   replica 0 is granted "k" (exclusive, token 1)
     2.000 ! replica 0 is cut off from the store for 1s
     3.000   replica 0 can reach the store again
-    3.500 ! replica 0 is paused for 500ms
+    3.500 ! replica 0 is paused until 4.000
     4.000   replica 0 runs again
    10.520 ! replica 0 sends Renew for "k", and it arrives 500ms late
    25.000 ! replica 0 sends Release for "k", and its response is lost
    25.000   replica 0 releases "k" (token 1)
-   25.000   replica 0 is granted "k" (token 25000000)
-   31.265 ! replica 0 is paused for 40s, before step 1 under "k"
+   25.000   replica 0 is granted "k" (exclusive, token 25000000)
+   31.265 ! replica 0 is paused until 71.265, before step 1 under "k"
    41.048   replica 0 fails to renew "k" (token 25000000)
    57.963   replica 0 has lost "k" (token 25000000): the lease could not be renewed in time
    71.265   replica 0 runs again
-   71.265   replica 0 is granted "k" (token 71265000)
-   96.265 ! replica 0 crashes and stays down for 2s, at the end of its work under "k"
+   71.265   replica 0 is granted "k" (exclusive, token 71265000), which replica 0 has not released
+   96.265 ! replica 0 crashes and stays down until 98.265, at the end of its work under "k"
    98.265   replica 0 runs again
    98.265   replica 0 fails to acquire "k": contended
 "#;
     assert_eq!(printed_by("replay_of_every_kind"), expected);
+}
+
+#[test]
+#[ignore = "another test runs it in a child process"]
+fn replay_of_recipes() {
+    Search::<2>::new().simulate_each(&[], async |replica, locks| {
+        sleep(10 * SECOND * u32::try_from(replica).unwrap()).await;
+        let work = async |_| {
+            sleep(SECOND).await;
+            io::Result::Ok(Vec::<u8>::new())
+        };
+        let job = Job::builder(&locks, "report").build().unwrap();
+        let _run = job.run(Occurrence::named("monday"), work).await.unwrap();
+
+        let once = Once::new(&locks, "payment", 60 * SECOND).unwrap();
+        let request = once.with_responses().await.unwrap().request("7f3a").scope("acme");
+        let _reply = request.run(work).await.unwrap();
+    });
+}
+
+#[test]
+fn recipes_are_shown_without_their_probes() {
+    let expected = r#"Timeline, in seconds; `!` marks an incident:
+    0.000   replica 0 is granted "report" (exclusive, token 1)
+    0.000   replica 0 starts a run under "report" (token 1)
+    1.000   replica 0 records "monday" of "report" as done
+    1.000   replica 0 releases "report" (token 1)
+    1.000   replica 0 ends a run of "report": succeeded
+    1.000   replica 0 is granted "payment/for/acme/run/7f3a" (exclusive, token 1000001)
+    1.000   replica 0 starts a run under "payment/for/acme/run/7f3a" (token 1000001)
+    2.000   replica 0 records "7f3a" of "payment" as done
+    2.000   replica 0 ends a run of "payment": succeeded
+    2.000   replica 0 releases "payment/for/acme/run/7f3a" (token 1000001)
+   10.000   replica 1 is granted "report" (exclusive, token 10000000)
+   10.000   replica 1 releases "report" (token 10000000)
+   10.000   replica 1 skips a run of "report"
+   10.000   replica 1 ends a run of "payment": replayed
+Lines left out: {"report": 3}; set LOCK_TESTKIT_FULL_TIMELINE=1 to see them
+"#;
+    assert_eq!(printed_by("replay_of_recipes"), expected);
+}
+
+#[test]
+#[ignore = "another test runs it in a child process"]
+fn replay_of_several_keys() {
+    let incidents = [at(0, HolderPause { key: "pool", steps: 0, ms: 40_000 })];
+    Search::<2>::new().simulate_each(&incidents, async |replica, locks| {
+        sleep(2 * SECOND * u32::try_from(replica).unwrap()).await;
+        locks.lock("quiet").run(|_| sleep(SECOND)).await.unwrap();
+
+        let page = if replica == 0 { locks.lock("page").shared() } else { locks.lock("page") };
+        let _result = page.run(|_| locks.semaphore("pool", 2).run(|_| sleep(SECOND))).await;
+    });
+}
+
+#[test]
+fn keys_that_no_incident_names_keep_only_what_went_wrong() {
+    let expected = r#"Timeline, in seconds; `!` marks an incident:
+    1.000   replica 0 is granted "pool" (seat 0, token 1000001)
+    2.000 ! replica 0 is paused until 42.000, before step 1 under "pool"
+   11.077   replica 0 fails to renew "pool" (token 1000001)
+   27.698   replica 0 has lost "page" (token 1000000): the lease could not be renewed in time
+   27.698   replica 0 has lost "pool" (token 1000001): the lease could not be renewed in time
+   31.001   replica 1 is granted "page" (exclusive, token 31001000), which replica 0 has not released
+   31.001   replica 1 is granted "pool" (seat 0, token 31001001), which replica 0 has not released
+   32.001   replica 1 releases "pool" (token 31001001)
+   42.000   replica 0 runs again
+Lines left out: {"page": 4, "quiet": 4}; set LOCK_TESTKIT_FULL_TIMELINE=1 to see them
+"#;
+    assert_eq!(printed_by("replay_of_several_keys"), expected);
+}
+
+#[test]
+fn variable_shows_every_line() {
+    let full = |test| stderr_of(child(test).arg("--nocapture").env(FULL, "1"));
+
+    let printed = full("timeline::replay_of_several_keys");
+    assert_eq!(printed.matches("quiet").count(), 4, "{printed}");
+    assert!(printed.contains(r#"replica 0 is granted "page" (shared, token "#), "{printed}");
+    assert!(!printed.contains("left out"), "{printed}");
+
+    let printed = full("timeline::replay_of_recipes");
+    assert!(printed.contains(r#"is granted "report/done/monday" (shared"#), "{printed}");
+}
+
+#[test]
+#[ignore = "another test runs it in a child process"]
+fn replay_of_a_deadlock() {
+    let service = async |replica: usize, locks: leasehold::LockClient| {
+        locks.lock("quiet").run(|_| sleep(SECOND)).await?;
+        let _first = locks.lock(["a", "b"][replica]).acquire().await?;
+        sleep(5 * SECOND).await;
+        locks.lock(["b", "a"][replica]).acquire().await?.release().await
+    };
+    catch_unwind(|| Search::<2>::new().simulate_each(&[], service)).unwrap_err();
+}
+
+#[test]
+fn deadlock_names_its_keys() {
+    let printed = printed_by("replay_of_a_deadlock");
+    for line in [r#"replica 0 waits for "b""#, r#"replica 1 waits for "a""#, r#"out: {"quiet": 5}"#]
+    {
+        assert!(printed.contains(line), "{printed}");
+    }
+}
+
+#[test]
+#[ignore = "another test runs it in a child process"]
+fn replay_that_panics() {
+    let service = async |_, locks: leasehold::LockClient| {
+        let _guard = locks.lock("k").acquire().await.unwrap();
+        panic!("an assertion of the service");
+    };
+    catch_unwind(|| Search::<1>::new().simulate_each(&[], service)).unwrap_err();
+}
+
+#[test]
+fn run_that_panics_has_a_timeline() {
+    let printed = printed_by("replay_that_panics");
+    assert!(printed.contains(r#"replica 0 is granted "k""#), "{printed}");
+}
+
+#[test]
+#[ignore = "another test runs it in a child process"]
+fn replay_of_polling() {
+    Search::<2>::new().simulate_each(&[], async |_, locks| {
+        while locks.lock("k").no_wait().run(|_| sleep(10 * SECOND)).await.is_err() {
+            sleep(3 * SECOND).await;
+        }
+    });
+}
+
+#[test]
+fn repeated_polls_are_only_counted() {
+    let printed = printed_by("replay_of_polling");
+    assert_eq!(printed.matches("contended").count(), 1, "{printed}");
+    assert!(printed.contains(r#"left out: {"k": 3}"#), "{printed}");
 }
