@@ -10,13 +10,16 @@ use crate::backend::ProviderUrl;
 use crate::client::ClientBuilder;
 use crate::connection::CredentialSource;
 use crate::error::{Error, Result};
-use crate::text::{listed, tidy};
+use crate::text::{listed, read_text, tidy};
 
 /// An application's named providers, and which of them is the default.
 ///
 /// With the `serde` feature, this can be deserialized from TOML, JSON and other formats. Unknown
-/// fields are rejected, and durations are strings such as `"30s"` or `"2m"`. A provider may omit
-/// `url` and get it from [the environment](Self::with_env), which keeps passwords out of the file.
+/// fields are rejected, and durations are strings such as `"30s"` or `"2m"`.
+///
+/// To keep a password out of the file, omit `url` and set it in [the environment](Self::with_env),
+/// or replace it with `url_file`, the absolute path of a [file](ProviderConfig::with_url_file) that
+/// contains the URL.
 ///
 /// **A parser's error may quote a line of the file**, including the password in a URL. Display only
 /// its message, for example with `toml::de::Error::message`.
@@ -26,6 +29,9 @@ use crate::text::{listed, tidy};
 ///
 /// [providers.jobs] # the URL comes from LOCK_JOBS_URL
 /// ttl = "30s"
+///
+/// [providers.reports]
+/// url_file = "/run/secrets/reports-url"
 ///
 /// [providers.scratch]
 /// url = "memory://"
@@ -137,7 +143,7 @@ impl LocksConfig {
     /// | value | rule |
     /// |---|---|
     /// | a name | only lower-case letters, digits and `_` |
-    /// | a URL | not empty |
+    /// | a URL | not empty, unless it has a file |
     /// | the default | the name of a configured provider |
     ///
     /// # Examples
@@ -157,7 +163,7 @@ impl LocksConfig {
     pub(super) fn check_with_advice(&self, or_set: &str) -> Result<()> {
         for (name, provider) in &self.providers {
             check_name(name, "the configuration")?;
-            if tidy(&provider.url).is_empty() {
+            if tidy(&provider.url).is_empty() && provider.url_file.is_none() {
                 return Err(Error::misconfigured(format!(
                     "the URL of `{name}` is empty or missing; set `url` in the configuration to \
                      one such as `redis://host`{or_set} the environment variable {}",
@@ -218,7 +224,7 @@ pub struct ProviderConfig {
     pub(super) ttl: Option<Duration>,
     pub(super) wait: Option<Duration>,
     pub(super) request_timeout: Option<Duration>,
-    /// The file that `url` was read from.
+    /// The file that `url` was read from, or has yet to be if it is empty.
     pub(super) url_file: Option<PathBuf>,
     credentials: Option<CredentialSource>,
     /// The environment variable or file behind each field that one has set, for use in messages.
@@ -254,8 +260,10 @@ impl ProviderConfig {
         self
     }
 
-    /// Names the file that the URL came from, as `LOCK_<NAME>_URL_FILE` does. It is read only after
-    /// a rejected login, and only for its user and password.
+    /// Names the file that contains the URL, as `LOCK_<NAME>_URL_FILE` does.
+    ///
+    /// If the URL is empty, [`LocksConfig::with_env`] reads it from the file, or else connecting
+    /// does. After a rejected login, the file is reread for its user and password.
     #[must_use]
     pub fn with_url_file(mut self, path: impl AsRef<Path>) -> Self {
         self.variables.insert("url", format!("the file `{}`", path.as_ref().display()));
@@ -322,9 +330,17 @@ impl ProviderConfig {
         }
     }
 
+    /// Returns the URL, reading its file if that has not been done.
+    pub(super) fn load_url(&self) -> Result<String> {
+        match &self.url_file {
+            Some(file) if tidy(&self.url).is_empty() => read_url(file, "`url_file`"),
+            _ => Ok(self.url.clone()),
+        }
+    }
+
     /// Parses the URL, and attaches the source of its credentials.
     pub(super) fn provider_url(&self) -> Result<ProviderUrl> {
-        let url = ProviderUrl::parse(&self.url)?;
+        let url = ProviderUrl::parse(&self.load_url()?)?;
         let file = self.url_file.as_ref().map(|file| CredentialSource::from_url_file(file, &url));
         Ok(match (self.credentials.clone(), file) {
             // The sentinels' password still comes from the file.
@@ -354,6 +370,18 @@ impl fmt::Debug for ProviderConfig {
         let mut shown = f.debug_struct("ProviderConfig");
         shown.field("ttl", &self.ttl).field("wait", &self.wait);
         shown.field("request_timeout", &self.request_timeout).finish_non_exhaustive()
+    }
+}
+
+/// Reads a URL from the file that `setting` names.
+pub(super) fn read_url(path: &Path, setting: &str) -> Result<String> {
+    let file = format!("`{}`, named by {setting}", path.display());
+    let text = read_text(path).map_err(|cause| {
+        Error::misconfigured(format!("failed to read {file}")).with_source(cause)
+    })?;
+    match tidy(&text) {
+        "" => Err(Error::misconfigured(format!("the file {file}, is empty"))),
+        url => Ok(url.to_owned()),
     }
 }
 

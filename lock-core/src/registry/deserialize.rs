@@ -5,16 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::time::Duration;
+use std::path::Path;
 
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Unexpected, Visitor,
 };
 
 use super::config::{ProviderConfig, as_name, shown};
-use crate::text::{self, listed};
+use crate::text::{self, listed, tidy};
 
-const FIELDS: &[&str] = &["url", "ttl", "wait", "request_timeout"];
+const FIELDS: &[&str] = &["url", "ttl", "wait", "request_timeout", "url_file"];
 
 /// Reads `default`, normalized like `LOCK_DEFAULT`.
 pub(super) fn default<'de, D: Deserializer<'de>>(source: D) -> Result<Option<String>, D::Error> {
@@ -140,19 +140,31 @@ impl<'de> DeserializeSeed<'de> for Field<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, source: D) -> Result<(), D::Error> {
-        let place = format!("`{}` of {}", self.field, self.provider);
-        let time: &mut Option<Duration> = match self.field {
-            "ttl" => &mut self.config.ttl,
-            "wait" => &mut self.config.wait,
-            "request_timeout" => &mut self.config.request_timeout,
-            _ => {
-                self.config.url = source.deserialize_string(Text(&format!("a URL for {place}")))?;
-                return Ok(());
-            }
+        let Self { field, provider, config } = self;
+        let place = format!("`{field}` of {provider}");
+        let expected = match field {
+            "url" => format!("a URL for {place}"),
+            "url_file" => format!("an absolute path for {place}"),
+            _ => format!("a duration with a unit, such as \"30s\", for {place}"),
         };
-        let expected = format!("a duration with a unit, such as \"30s\", for {place}");
-        let value = source.deserialize_str(Text(&expected))?;
-        *time = Some(text::time(&place, "`30s`", &value).map_err(Error::custom)?);
+        let value = source.deserialize_string(Text(&expected))?;
+
+        let time = || text::time(&place, "`30s`", &value).map_err(Error::custom);
+        match field {
+            "ttl" => config.ttl = Some(time()?),
+            "wait" => config.wait = Some(time()?),
+            "request_timeout" => config.request_timeout = Some(time()?),
+            "url" => config.url = value,
+            // A service and its operator work in different directories.
+            _ if Path::new(tidy(&value)).is_absolute() => {
+                *config = config.clone().with_url_file(tidy(&value));
+            }
+            _ => return Err(Error::custom(format!("expected {expected}"))),
+        }
+
+        if config.url_file.is_some() && !tidy(&config.url).is_empty() {
+            return Err(Error::custom(format!("{provider} has `url` and `url_file`; remove one")));
+        }
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::config::{LocksConfig, ProviderConfig, as_name, check_name, shown};
+use super::config::{LocksConfig, ProviderConfig, as_name, check_name, read_url, shown};
 use super::near_miss::Environment;
 use super::variables::{SETTINGS, is_from_kubernetes, provider_of, variable_name};
 use crate::error::{Error, Result};
@@ -130,7 +130,7 @@ impl LocksConfig {
     /// |---|---|
     /// | a provider has an unknown variable | the known variables |
     /// | a misspelt variable leaves a provider on `memory://` | the right name |
-    /// | a URL is empty, or its file cannot be read | the variable's name |
+    /// | a URL is empty, or its file cannot be read | the variable or field |
     /// | a variable is set twice with different capitalization | its name |
     /// | a TTL, wait or timeout is not a duration | its name |
     /// | the result does not pass [`check`](LocksConfig::check) | what is wrong |
@@ -174,6 +174,11 @@ impl LocksConfig {
             // Absolute, because the process may change its directory before the file is reread.
             let file = variable.ends_with("_file").then(|| single_value(variable, values));
             provider.url_file = file.transpose()?.and_then(|file| std::path::absolute(file).ok());
+        }
+
+        // A `url_file` that a variable has overridden need not exist.
+        for provider in self.providers.values_mut() {
+            provider.url = provider.load_url()?;
         }
 
         // This comes before the remaining checks, because a misspelling often explains their
@@ -277,16 +282,7 @@ fn read(variable: &str, file: &str) -> Result<String> {
             format!("{variable} must be a file path, but contains a URL; set {other} instead");
         return Err(Error::misconfigured(message));
     }
-    let text = text::read_text(file.as_ref()).map_err(|source| {
-        let message = format!("failed to read `{file}`, named by {variable}");
-        Error::misconfigured(message).with_source(source)
-    })?;
-    match tidy(&text) {
-        "" => {
-            Err(Error::misconfigured(format!("the file `{file}`, named by {variable}, is empty")))
-        }
-        url => Ok(url.to_owned()),
-    }
+    read_url(file.as_ref(), &variable)
 }
 
 fn single_value<'a>(variable: &str, values: &'a [String]) -> Result<&'a str> {

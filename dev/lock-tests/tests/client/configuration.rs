@@ -79,6 +79,44 @@ fn url_can_be_read_from_a_file() {
     assert!(mixed_up.contains("set LOCK_JOBS_URL instead"), "{mixed_up}");
 }
 
+fn with_url_file(path: &str, more: &str) -> Result<LocksConfig, toml::de::Error> {
+    toml::from_str(&format!("[providers.jobs]\nurl_file = '{path}'\n{more}"))
+}
+
+#[tokio::test]
+async fn configuration_file_can_name_a_url_file() {
+    let registry = ProviderRegistry::new().register(lock_memory::factory()).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    let config = with_url_file(path, "").unwrap();
+    let with_vars = |vars: &[(&str, &str)]| config.clone().with_vars(vars.iter().copied());
+
+    let empty = [with_vars(&[]).unwrap_err(), registry.connect_all(&config).await.unwrap_err()];
+    for error in empty {
+        assert_names_once(&format!("{error:#}"), &["named by `url_file`", "is empty"]);
+    }
+
+    std::fs::write(&file, "\u{feff}memory://a\r\n").unwrap();
+    assert_eq!(with_vars(&[]).unwrap().get("jobs").unwrap().url(), "memory://a");
+    registry.connect_all(&config).await.unwrap();
+
+    drop(file);
+    assert_names_once(&with_vars(&[]).unwrap_err().to_string(), &["failed to read", "`url_file`"]);
+    let overridden = with_vars(&[("LOCK_JOBS_URL", "memory://b")]).unwrap();
+    assert_eq!(overridden.get("jobs").unwrap().url(), "memory://b");
+}
+
+#[test]
+fn url_file_must_be_absolute_and_alone() {
+    for path in ["secrets/url", "~/url", "", "redis://:hunter2@host"] {
+        let error = with_url_file(path, "").unwrap_err();
+        assert_names_once(error.message(), &["`jobs`", "`url_file`", "an absolute path"]);
+    }
+    let path = std::path::absolute("url").unwrap();
+    let both = with_url_file(path.to_str().unwrap(), "url = 'redis://:hunter2@host'").unwrap_err();
+    assert_names_once(both.message(), &["`jobs`", "`url` and `url_file`"]);
+}
+
 /// Kubernetes injects these for every service whose name starts with `lock-`.
 #[test]
 fn kubernetes_service_variables_are_ignored() {

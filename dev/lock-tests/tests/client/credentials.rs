@@ -122,6 +122,24 @@ async fn late_secret_costs_no_lock_and_few_logins() {
     held.release().await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn url_file_of_a_configuration_file_is_reread() {
+    let server = Server::default();
+    let file = NamedTempFile::new().unwrap();
+    server.set_password("old");
+    std::fs::write(&file, "store://u:old@h").unwrap();
+    let text = format!("providers.a.url_file = '{}'", file.path().display());
+    let config: LocksConfig = toml::from_str(&text).unwrap();
+    let registry = ProviderRegistry::new().register(server.clone()).unwrap();
+    let locks = registry.connect_default(&config).await.unwrap();
+    let held = locks.lock("k").acquire().await.unwrap();
+
+    server.set_password("new");
+    std::fs::write(&file, "store://u:new@h").unwrap();
+    sleep(Duration::from_secs(60)).await;
+    held.release().await.unwrap();
+}
+
 /// Ten seconds is the default TTL of an election.
 #[tokio::test(start_paused = true)]
 async fn lease_survives_a_secret_that_is_late_by_half_its_ttl() {
