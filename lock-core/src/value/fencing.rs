@@ -40,6 +40,13 @@ use crate::error::{Error, ErrorKind};
 /// abort if the stored token is larger than yours. Otherwise a stale holder can write between its
 /// successor's read and write, and that update is lost.
 ///
+/// # In JSON
+///
+/// With the `serde` feature, a token is serialized as a number. JavaScript's numbers are exact up
+/// to 2⁵³. The built-in stores' tokens stay below that until the year 2255, unless a store's clock
+/// is set beyond it or a token is raised to about [`MAX_RAISE`](Self::MAX_RAISE). Another store's
+/// may be larger, so send those as strings.
+///
 /// # Examples
 ///
 /// ```
@@ -55,6 +62,8 @@ use crate::error::{Error, ErrorKind};
 /// # Ok::<(), lock_core::Error>(())
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(into = "u64", try_from = "u64"))]
 pub struct FencingToken(NonZeroU64);
 
 impl FencingToken {
@@ -143,6 +152,20 @@ impl fmt::Debug for FencingToken {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(feature = "serde")]
+    #[test]
+    fn serde_uses_the_number_and_checks_its_range() {
+        for number in [1, i64::MAX] {
+            let token: FencingToken = toml::Value::from(number).try_into().unwrap();
+            assert_eq!(toml::Value::try_from(token).unwrap().as_integer(), Some(number));
+        }
+        for number in [0, u64::MAX] {
+            let source = serde::de::value::U64Deserializer::<serde::de::value::Error>::new(number);
+            let error = <FencingToken as serde::Deserialize>::deserialize(source).unwrap_err();
+            assert!(error.to_string().contains("is not a fencing token"), "{error}");
+        }
+    }
 
     /// Covers F1.
     #[test]
