@@ -37,6 +37,7 @@ impl Lease {
     fn describe(&self, now: Moment) -> Holder {
         Holder::new(self.owner.fingerprint())
             .with_mode(self.mode)
+            .with_seat(self.seat)
             .with_metadata(self.metadata.clone())
             .with_remaining(self.expires_at.since(now))
             .with_fencing(self.fencing)

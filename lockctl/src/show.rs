@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use leasehold::backend::Mode;
 use leasehold::recipes::REMEMBERED;
-use leasehold::{FencingToken, Holder, LockKey, Occupancy};
+use leasehold::{Holder, LockClient, LockKey, Occupancy};
 use serde_json::{Value, json};
 
 use crate::args::ListArgs;
@@ -24,7 +24,8 @@ const COLUMNS: [&str; 6] = ["KEY", "HOLDER", "MODE", "HELD FOR", "ENDS IN", "FEN
 
 /// `lockctl inspect`
 pub(crate) async fn inspect(store: &Store, key: &str, json: bool) -> Result<u8> {
-    let occupancy = store.connect_existing().await?.inspect(key).await?;
+    let locks = store.connect_existing().await?;
+    let occupancy = with_seats(&locks, key, locks.inspect(key).await?).await;
     if json {
         say::json(&to_json(store, key, &occupancy));
     } else if occupancy.is_free() {
@@ -36,6 +37,17 @@ pub(crate) async fn inspect(store: &Store, key: &str, json: bool) -> Result<u8> 
         }
     }
     Ok(u8::from(occupancy.is_free()))
+}
+
+/// Replaces permits that lack their seats with those of a listing, where PostgreSQL reports them.
+async fn with_seats(locks: &LockClient, key: &str, found: Occupancy) -> Occupancy {
+    if found.holder().is_some_and(|one| one.mode().limit().is_some() && one.seat().is_none())
+        && let Ok(Some(page)) = locks.list(key).next_page().await
+        && let Some((_, listed)) = page.into_iter().find(|(other, _)| other.as_str() == key)
+    {
+        return listed;
+    }
+    found
 }
 
 /// `lockctl list`
@@ -122,7 +134,7 @@ async fn print_changes(store: &Store, key: &str, json: bool) -> Result<u8> {
                 let owners: Vec<_> = occupancy.holders().iter().map(Holder::owner).collect();
                 let state = Some((owners, occupancy.live()));
                 if state != last {
-                    print_change(store, key, &occupancy, json);
+                    print_change(store, key, &with_seats(&locks, key, occupancy).await, json);
                 }
                 last = state;
             }
@@ -173,8 +185,6 @@ fn held_for(holder: &Holder) -> Option<Duration> {
 
 fn mode(holder: &Holder) -> String {
     match holder.mode() {
-        Mode::Exclusive => "exclusive".to_owned(),
-        Mode::Shared => "shared".to_owned(),
         Mode::Permit { of } => format!("1 of {}", of.get()),
         other => other.to_string(),
     }
@@ -197,7 +207,8 @@ fn holder_to_json(holder: &Holder) -> Value {
         "owner": holder.owner().to_string(),
         "note": String::from_utf8_lossy(note),
         "mode": mode(holder),
-        "fencing_token": holder.fencing().map(FencingToken::as_u64),
+        "seat": holder.seat(),
+        "fencing_token": holder.fencing(),
         "held_for_s": seconds(held_for(holder)),
         "ends_in_s": seconds(holder.remaining()),
         "is_foreign": holder.is_foreign(),
@@ -216,7 +227,10 @@ fn rows(key: &str, occupancy: &Occupancy, for_terminal: bool) -> Vec<Vec<String>
         vec![
             key.clone(),
             say::name(holder),
-            mode(holder),
+            match holder.seat().zip(holder.mode().limit()) {
+                Some((seat, limit)) => format!("seat {seat} of {limit}"),
+                None => mode(holder),
+            },
             time(held_for(holder)),
             time(holder.remaining()),
             holder.fencing().map_or_else(|| "-".to_owned(), |token| token.to_string()),

@@ -81,6 +81,35 @@ fn excludes(url: &str) {
     exits_with(0, run(&["k", "--no-wait"], "true"));
 }
 
+/// Checks that each permit is shown with its own seat, rather than its position.
+fn shows_seats(url: &str) {
+    let home = directory();
+    let output = |arguments: &str| {
+        let arguments: Vec<_> = arguments.split(' ').collect();
+        String::from_utf8(lockctl(home.path(), url, &arguments).output().unwrap().stdout).unwrap()
+    };
+    for seat in 0..3 {
+        let acquire =
+            format!("acquire pool --permits 3 --ttl 1h --token-file {seat} --note n{seat}");
+        assert!(output(&format!("{acquire} --json")).contains(&format!("\"seat\":{seat}")));
+    }
+    output("release pool --token-file 0");
+
+    for subcommand in ["inspect", "list"] {
+        let table = output(&format!("{subcommand} pool"));
+        let json: serde_json::Value =
+            serde_json::from_str(&output(&format!("{subcommand} pool --json"))).unwrap();
+        for seat in [1, 2] {
+            let note = format!("n{seat}");
+            let row = table.lines().find(|row| row.contains(&note)).unwrap();
+            assert!(row.contains(&format!("seat {seat} of 3")), "{table}");
+            let holders = json["holders"].as_array().unwrap();
+            let holder = holders.iter().find(|holder| holder["note"] == note).unwrap();
+            assert!(holder["seat"] == seat && holder["mode"] == "1 of 3", "{json}");
+        }
+    }
+}
+
 /// Checks exclusion with the test CA, and that the server is rejected without it.
 fn excludes_over_tls(url: &str) {
     excludes(&format!("{url}&ca={}", ca().display()));
@@ -99,13 +128,17 @@ fn hosts(name: &str, servers: &[redis::Server]) -> String {
 #[test]
 fn sqlite() {
     let directory = directory();
-    excludes(&format!("sqlite://{}", directory.path().join("locks.db").display()));
+    let url = format!("sqlite://{}", directory.path().join("locks.db").display());
+    excludes(&url);
+    shows_seats(&url);
 }
 
 #[test]
 fn redis() {
     let server = redis::Server::start();
-    excludes(&format!("{}?{PATIENT}", server.url()));
+    let url = format!("{}?{PATIENT}", server.url());
+    excludes(&url);
+    shows_seats(&url);
 }
 
 #[test]
@@ -129,7 +162,9 @@ fn redlock() {
 #[test]
 fn postgres() {
     let server = postgres::Server::start();
-    excludes(&format!("{}?migrate=on&{PATIENT}", server.url()));
+    let url = format!("{}?migrate=on&{PATIENT}", server.url());
+    excludes(&url);
+    shows_seats(&url);
 }
 
 #[test]
@@ -143,6 +178,7 @@ fn etcd() {
     let cluster = etcd::Cluster::single(&[]);
     let url = format!("{}&{PATIENT}", cluster.url());
     excludes(&url);
+    shows_seats(&url);
 
     // An election restarts the gap, so the time of the last run is unknown.
     let home = directory();

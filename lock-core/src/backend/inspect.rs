@@ -195,6 +195,7 @@ impl FromIterator<Holder> for Occupancy {
 pub struct Holder {
     owner: OwnerFingerprint,
     mode: Mode,
+    seat: Option<u32>,
     metadata: Metadata,
     remaining: Option<Duration>,
     fencing: Option<FencingToken>,
@@ -208,6 +209,7 @@ impl Holder {
         Self {
             owner,
             mode: Mode::Exclusive,
+            seat: None,
             metadata: Metadata::default(),
             remaining: None,
             fencing: None,
@@ -228,6 +230,12 @@ impl Holder {
     pub fn with_mode(mut self, mode: Mode) -> Self {
         self.mode = mode;
         self
+    }
+
+    /// Sets a permit's seat.
+    #[must_use]
+    pub fn with_seat(self, seat: impl Into<Option<u32>>) -> Self {
+        Self { seat: seat.into(), ..self }
     }
 
     /// Sets the holder's metadata.
@@ -266,6 +274,13 @@ impl Holder {
     /// Returns the grant's mode: exclusive, shared, or one permit of a semaphore.
     pub fn mode(&self) -> Mode {
         self.mode
+    }
+
+    /// Returns a permit's [seat](crate::Lease::seat), if the store reports it.
+    ///
+    /// PostgreSQL does so only in a [listing](crate::LockClient::list).
+    pub fn seat(&self) -> Option<u32> {
+        self.seat
     }
 
     /// Returns the holder's metadata.

@@ -38,6 +38,7 @@ impl Store {
             None => Holder::foreign(&entry.key),
             Some(record) => Holder::new(record.owner)
                 .with_mode(record.mode)
+                .with_seat(record.hold.and_then(|hold| hold.seat))
                 .with_metadata(Metadata::from_stored(&record.metadata))
                 .with_acquired_at(record.hold.and_then(|hold| hold.acquired_at()))
                 .with_fencing(record.hold.and_then(|hold| hold.grant(entry.modified).fencing)),

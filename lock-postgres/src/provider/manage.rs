@@ -23,13 +23,16 @@ use crate::provider::PostgresProvider;
 /// The query is not a function in the schema, so it works without an upgrade. Function names are
 /// qualified because the session's search path may include other users' functions.
 const LIST: &str = r#"
-    SELECT k.key, h.owner, h.mode, h.fencing, h.remaining, h.note,
+    SELECT k.key, h.owner, h.mode, h.fencing, h.remaining, h.note, h.seat,
         coalesce(h.live, 0) AS live, coalesce(h.waiting, 0) AS waiting
     FROM (
-        SELECT key, pg_catalog.cardinality(holders) > 0 AS held FROM "{schema}".keys
+        SELECT key, holders, pg_catalog.cardinality(holders) > 0 AS held FROM "{schema}".keys
         WHERE key > $1 AND key >= $2 ORDER BY key LIMIT 1000
     ) k
-    LEFT JOIN LATERAL (SELECT i.* FROM "{schema}".inspect(k.key) i WHERE k.held OFFSET 0) h ON true
+    LEFT JOIN LATERAL (
+        SELECT i.*, s.seat FROM "{schema}".inspect(k.key) i
+        LEFT JOIN pg_catalog.unnest(k.holders) s USING (owner, fencing) WHERE k.held OFFSET 0
+    ) h ON true
     WHERE pg_catalog.starts_with(k.key, $2)
     ORDER BY k.key"#;
 
@@ -37,6 +40,9 @@ fn holder(row: &Row) -> Result<Option<Holder>> {
     let Some(owner) = column::<Option<&str>>(row, "owner")? else { return Ok(None) };
     let holder = Holder::new(OwnerFingerprint::from_bytes(owner.as_bytes()))
         .with_mode(mode(column(row, "mode")?)?)
+        // Only a listing has this column. To add it, `inspect` would have to name the table, and
+        // would then wait for a locked one before it could set its lock timeout.
+        .with_seat(column(row, "seat").ok().map(i32::cast_unsigned))
         .with_metadata(Metadata::from_stored(column(row, "note")?))
         .with_remaining(duration(column(row, "remaining")?))
         .with_fencing(fencing(row)?);

@@ -169,15 +169,7 @@ fn full(max: i64) -> Error {
 /// Decodes the readers or permits in an `inspect.lua` reply.
 pub(super) fn joint_holders(letter: &Value, live: &Value, listed: &[Value]) -> Option<Occupancy> {
     let Value::Int(live) = live else { return None };
-    let describe = |one: &[Value]| {
-        let JointHolder { owner, mode, fencing, metadata, left } = JointHolder::read(letter, one)?;
-        let holder = Holder::new(OwnerFingerprint::from_bytes(owner))
-            .with_mode(mode)
-            .with_metadata(Metadata::from_stored(metadata))
-            .with_remaining(remaining(left))
-            .with_fencing(fencing);
-        Some(holder)
-    };
+    let describe = |one| joint_holder(letter, one).map(|(_, holder)| holder);
     let all: Option<Occupancy> = listed.chunks(3).map(describe).collect();
     Some(all?.with_live(usize::try_from(*live).ok()?))
 }
@@ -188,9 +180,9 @@ pub(super) fn joint_owner(
     listed: &[Value],
     fencing: FencingToken,
 ) -> Option<(OwnerToken, Mode)> {
-    let mut all = listed.chunks(3).filter_map(|one| JointHolder::read(letter, one));
-    let found = all.find(|holder| holder.fencing == Some(fencing))?;
-    Some((std::str::from_utf8(found.owner).ok()?.parse().ok()?, found.mode))
+    let mut all = listed.chunks(3).filter_map(|one| joint_holder(letter, one));
+    let (owner, holder) = all.find(|(_, holder)| holder.fencing() == Some(fencing))?;
+    Some((std::str::from_utf8(owner).ok()?.parse().ok()?, holder.mode()))
 }
 
 /// Returns the owner of an exclusive lock, if the lock is ours and has this fencing token.
@@ -200,29 +192,26 @@ pub(super) fn owner(value: &[u8], token: &Value, fencing: FencingToken) -> Optio
     is_it.then(|| std::str::from_utf8(owner).ok()?.parse().ok())?
 }
 
-/// One reader or permit in an `inspect.lua` reply.
-struct JointHolder<'a> {
-    owner: &'a [u8],
-    mode: Mode,
-    fencing: Option<FencingToken>,
-    metadata: &'a [u8],
-    left: i64,
-}
+/// Decodes one reader or permit in an `inspect.lua` reply, and also returns its owner token.
+fn joint_holder<'a>(letter: &Value, one: &'a [Value]) -> Option<(&'a [u8], Holder)> {
+    let [Value::BulkString(owner), Value::BulkString(record), Value::Int(left)] = one else {
+        return None;
+    };
+    let end = record.iter().position(|byte| *byte == 0x1f)?;
+    let mut fields = std::str::from_utf8(&record[..end]).ok()?.split(' ');
+    let token = fields.next()?.parse().ok()?;
+    let seat = fields.next()?.parse::<u32>().ok();
+    let limit = fields.next()?;
+    let mode = match letter {
+        Value::BulkString(letter) if letter == b"s" => Mode::Shared,
+        _ => Mode::Permit { of: Limit::new(limit.parse().ok()?).ok()? },
+    };
 
-impl<'a> JointHolder<'a> {
-    fn read(letter: &Value, one: &'a [Value]) -> Option<Self> {
-        let [Value::BulkString(owner), Value::BulkString(record), Value::Int(left)] = one else {
-            return None;
-        };
-        let end = record.iter().position(|byte| *byte == 0x1f)?;
-        let mut fields = std::str::from_utf8(&record[..end]).ok()?.split(' ');
-        let token = fields.next()?.parse().ok()?;
-        let limit = fields.nth(1)?;
-        let mode = match letter {
-            Value::BulkString(letter) if letter == b"s" => Mode::Shared,
-            _ => Mode::Permit { of: Limit::new(limit.parse().ok()?).ok()? },
-        };
-        let fencing = FencingToken::new(token);
-        Some(Self { owner, mode, fencing, metadata: &record[end + 1..], left: *left })
-    }
+    let holder = Holder::new(OwnerFingerprint::from_bytes(owner))
+        .with_mode(mode)
+        .with_seat(seat)
+        .with_metadata(Metadata::from_stored(&record[end + 1..]))
+        .with_remaining(remaining(*left))
+        .with_fencing(FencingToken::new(token));
+    Some((owner, holder))
 }

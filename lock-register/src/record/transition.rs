@@ -365,6 +365,7 @@ impl Record {
         let describe = |lease: &Lease| {
             Holder::new(lease.fingerprint())
                 .with_mode(lease.mode())
+                .with_seat(lease.seat)
                 .with_metadata(lease.metadata())
                 .with_remaining(time.until(lease.ends))
                 .with_fencing(FencingToken::new(lease.fencing))

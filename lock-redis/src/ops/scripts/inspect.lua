@@ -31,7 +31,7 @@ end
 local mode = string.sub(value, 2, 2)
 if #value > 2 then -- just granted by the queue; see `holders.lua`
   local token, limit = string.match(stored[2] or '', '^%d+') or '0', string.sub(value, 25)
-  local record = token .. ' - ' .. (limit ~= '' and limit or '-') .. '\31'
+  local record = token .. (limit ~= '' and ' 0 ' .. limit or ' - -') .. '\31'
   return {'joint', mode, waiting, 1, string.sub(value, 3, 24), record, left}
 end
 local time = redis.call('TIME')
