@@ -31,6 +31,20 @@ const UNLOGGED: &str = "
         AND relname IN ('keys', 'tombstones', 'swept', 'resources', 'fenced_values')
     ORDER BY name";
 
+/// Returns a row if `fence` has been called, and nothing would end this session's idle transaction.
+/// The table's size needs no privilege, and also shows a first call that has not committed. Our
+/// Rust functions always use the schema `locks`. `transaction_timeout` is new in version 17.
+const UNLIMITED_FENCES: &str = "
+    SELECT FROM pg_catalog.pg_class
+    WHERE relname = 'resources' AND relnamespace IN
+            (pg_catalog.to_regnamespace('locks'), pg_catalog.to_regnamespace('\"{schema}\"'))
+        AND pg_catalog.current_setting('idle_in_transaction_session_timeout') = '0'
+        AND coalesce(pg_catalog.current_setting('transaction_timeout', true), '0') = '0'
+    HAVING pg_catalog.sum(pg_catalog.pg_relation_size(oid)) > 0";
+
+const FROZEN_HOLDER: &str = "a holder that freezes after `fence` may block its successors forever, \
+    as this role has no `idle_in_transaction_session_timeout`; set it for the roles that fence";
+
 #[async_trait]
 impl Examine for PostgresProvider {
     async fn examine(&self) -> Result<Vec<Finding>> {
@@ -47,6 +61,12 @@ impl Examine for PostgresProvider {
         all.extend(self.store.driver.is_encrypted().map(Finding::encryption));
 
         let schema = &self.store.schema;
+        match self.store.select(&UNLIMITED_FENCES.replace("{schema}", schema), &[]).await {
+            Err(error) if error.is_denied() => {}
+            // Not a problem, since the application may have another role, or set a timeout itself.
+            rows => all.extend(rows?.first().map(|_| Finding::unknown(FROZEN_HOLDER))),
+        }
+
         let version = installed(&*self.store.driver, schema).await?.unwrap_or_default();
         all.push(match missing(version) {
             None => Finding::fine(format!("the schema `{schema}` is up to date")),

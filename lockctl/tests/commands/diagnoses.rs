@@ -89,6 +89,25 @@ fn postgres_user_may_only_take_locks() {
 }
 
 #[test]
+fn postgres_with_fences_needs_a_timeout_for_idle_transactions() {
+    const TIMEOUT: &str = "idle_in_transaction_session_timeout";
+    let home = Home::new();
+    let server = postgres::Server::with(&["fsync=on"]);
+    let administrator = format!("{}?{PATIENT}", server.url());
+    home.run(&format!("--url {administrator} migrate")).assert(0, "");
+    server.psql(
+        "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA locks TO app;
+         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA locks TO app;
+         SELECT locks.fence('ledger', 1)",
+    );
+    let url = administrator.replace("postgres@", "app@");
+    assert_unknown(&clean_report(&home, &url), &[TIMEOUT]);
+
+    server.psql(&format!("ALTER ROLE app SET {TIMEOUT} = '30s'"));
+    assert_unknown(&clean_report(&home, &url), &[]);
+}
+
+#[test]
 fn mysql_user_may_only_take_locks() {
     let home = Home::new();
     let server = mysql::Server::with(&["--innodb-flush-log-at-trx-commit=1", "--skip-log-bin"]);
