@@ -1,7 +1,6 @@
 //! Leader election.
 
 use std::fmt::Display;
-use std::future::Future;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

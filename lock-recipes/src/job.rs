@@ -1,15 +1,15 @@
 //! Jobs, and running a single occurrence of one.
 
-mod abandon;
 mod builder;
+mod give_up;
 mod spacing;
 
 use std::any::Any;
 use std::fmt::Display;
-use std::future::Future;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::pin::{Pin, pin};
 use std::slice;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -38,6 +38,7 @@ const MAX_CLOCK_MARGIN: Duration = Duration::from_secs(60);
 /// | to keep your own scheduler, or to use a store without fenced values | [`run`](Self::run) |
 /// | to run it immediately, outside the schedule | [`run_now`](Self::run_now) |
 /// | to have a serving replica run it, or retry a failure | [`request_run`](Self::request_run), [`request_retry`](Self::request_retry) |
+/// | a failure not to be retried | [`give_up`](Self::give_up) |
 /// | to stop serving it for a while | [`pause`](Self::pause) |
 /// | to know when it last succeeded | [`status`](Self::status) |
 ///
@@ -45,8 +46,8 @@ const MAX_CLOCK_MARGIN: Duration = Duration::from_secs(60);
 /// recording it, the work runs again**, so make it idempotent or protect its writes with the
 /// fencing token.
 ///
-/// A job owns the keys `<name>`, `<name>/control`, `<name>/pause` and `<name>/done/…`. It needs
-/// [`Capability::SharedLocks`](lock_core::Capability::SharedLocks).
+/// A job owns the keys `<name>`, `<name>/control`, `<name>/pause`, `<name>/done/…` and
+/// `<name>/fail/…`. It needs [`Capability::SharedLocks`](lock_core::Capability::SharedLocks).
 ///
 /// # Examples
 ///
@@ -88,7 +89,8 @@ pub struct Job {
     pub(crate) grace: Duration,
     records_runs: bool,
     pub(crate) accepts_requests: bool,
-    skips_abandoned: bool,
+    /// With `allow_giving_up`, where the work tells `serve` that it has done so.
+    given_up: Option<Arc<Mutex<Option<Occurrence>>>>,
     pub(crate) policy: Policy,
 }
 
@@ -317,6 +319,13 @@ impl Job {
         Marker { locks: self.locks.clone(), key, ttl, job: Some(self.name.clone()) }
     }
 
+    /// Returns the marker that [`run`](Self::run) writes, which also outlasts `owed_for`.
+    fn success_marker(&self, occurrence: &Occurrence, owed_for: Duration) -> Marker {
+        let marker = self.marker(occurrence, occurrence.time_left().max(owed_for));
+        let at_least = if occurrence.is_named() { self.remember_named } else { self.remember };
+        Marker { ttl: marker.ttl.max(at_least), ..marker }
+    }
+
     /// The part of a run that holds the lock. Waits for `at_least` until `end`.
     async fn work<T, E, W, F>(
         &self,
@@ -339,8 +348,8 @@ impl Job {
             owed_for = self.time_owed_by_serve(&marker).boxed().await?;
         }
 
-        if self.skips_abandoned && self.is_abandoned(occurrence).boxed().await? {
-            return Ok(Some(Skipped::__Abandoned));
+        if self.given_up.is_some() && self.is_given_up(occurrence).boxed().await? {
+            return Ok(Some(Skipped::GaveUp));
         }
 
         // A missing marker proves nothing if it may already have expired.
@@ -370,11 +379,7 @@ impl Job {
 
         let (ended, outcome) = match output {
             Ok(Ok(output)) => {
-                let marker = occurrence.map(|one| {
-                    let marker = self.marker(one, one.time_left().max(owed_for));
-                    let at_least = if one.is_named() { self.remember_named } else { self.remember };
-                    Marker { ttl: marker.ttl.max(at_least), ..marker }
-                });
+                let marker = occurrence.map(|one| self.success_marker(one, owed_for));
                 call.success.record(output, lease.clone(), marker).await;
                 (Ok(Ok(None)), RunOutcome::Succeeded)
             }

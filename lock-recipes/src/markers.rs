@@ -93,8 +93,19 @@ impl Marker {
         Ok(found.holder().is_some_and(|one| one.mode() == Mode::Exclusive))
     }
 
-    /// Writes the marker.
+    /// Writes the marker of a success.
     pub(crate) async fn write(self) -> Result<()> {
+        self.hold().await.map_err(|error| {
+            let message = format!(
+                "the work succeeded, but writing its marker `{}` failed, so it may run again",
+                self.key
+            );
+            Error::new(error.kind(), message).with_source(error)
+        })
+    }
+
+    /// Acquires the marker's key for good, unless the marker exists already.
+    pub(crate) async fn hold(&self) -> Result<()> {
         let lock = as_marker(&self.locks, self.locks.lock(&*self.key));
         let lock = lock.ttl(self.ttl).no_renewal().wait_at_most(WRITE_WAIT);
 
@@ -110,18 +121,8 @@ impl Marker {
             result => result,
         };
 
-        match self.retry(is_transient, acquire).await {
-            Ok(guard) => guard.forget(),
-            Err(error) if error.is_held_by_another() => {}
-            Err(error) => {
-                let message = format!(
-                    "the work succeeded, but writing its marker `{}` failed, so it may run again",
-                    self.key
-                );
-                return Err(Error::new(error.kind(), message).with_source(error));
-            }
-        }
-        Ok(())
+        let held = self.retry(is_transient, acquire).await.map(lock_core::LockGuard::forget);
+        held.or_else(|error| if error.is_held_by_another() { Ok(()) } else { Err(error) })
     }
 
     /// Repeats a request for as long as it fails transiently, up to a minute.

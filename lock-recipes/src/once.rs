@@ -6,7 +6,6 @@ mod reply;
 mod request;
 mod responses;
 
-use std::future::Future;
 use std::slice;
 use std::time::Duration;
 

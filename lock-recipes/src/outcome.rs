@@ -41,9 +41,8 @@ pub enum Skipped {
     /// The occurrence is so old that the store may have forgotten a successful run. See
     /// [`remember`](crate::JobBuilder::remember).
     TooOld,
-    /// Only for `lockctl`: the occurrence has failed for good.
-    #[doc(hidden)]
-    __Abandoned,
+    /// An earlier attempt has [given up](crate::Job::give_up) the occurrence.
+    GaveUp,
 }
 
 /// The output of work that succeeded, and what may have gone wrong around it.

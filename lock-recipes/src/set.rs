@@ -5,7 +5,6 @@ mod guard;
 mod permits;
 
 use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

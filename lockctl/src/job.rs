@@ -144,8 +144,8 @@ pub(crate) async fn run(supervisor: &Supervisor<'_>, store: &Store, args: &RunAr
         let work = async |lease| {
             let code = match (supervisor.run_job(locks, lease, &variables).await, &due) {
                 (Err(mut failure), Some(Due { occurrence, .. })) if failure.is_final => {
-                    if abandon(&job, occurrence).await {
-                        failure.message += &format!("; {}", way_out(locks, &job, occurrence).await);
+                    if give_up(&job, occurrence).await {
+                        failure.message += &format!("; {}", way_out(locks, args, occurrence).await);
                     }
                     return Err(failure);
                 }
@@ -159,13 +159,13 @@ pub(crate) async fn run(supervisor: &Supervisor<'_>, store: &Store, args: &RunAr
         let run_job = async {
             let Some(due) = &due else { return job.run_now(work).await };
             match job.run_detailed(due.occurrence.clone(), work).await? {
-                Run::Skipped(Skipped::__Abandoned) => {
+                Run::Skipped(Skipped::GaveUp) => {
                     let message = format!(
                         "`{}` has failed for {}: its command exited with 0, but left background \
                          processes that had to be ended (see `--kill-leftovers` and `--close`); {}",
                         args.key,
                         due.occurrence,
-                        way_out(locks, &job, &due.occurrence).await
+                        way_out(locks, args, &due.occurrence).await
                     );
                     Err(Failure::new(end::LOST, message))
                 }
@@ -208,6 +208,7 @@ fn build(locks: &LockClient, args: &RunArgs, due: Option<&Due>, patience: Patien
     let mut job = Job::builder(locks, &*args.key)
         .at_least(args.job.at_least.unwrap_or_default())
         .wait_at_most(patience.left())
+        .allow_giving_up()
         .note(note(locks, &args.lock, getpid()))
         // This sets only the grace period, since the supervisor handles signals.
         .cancelled_by(CancellationToken::new(), LIBRARY_GRACE);
@@ -221,20 +222,19 @@ fn build(locks: &LockClient, args: &RunArgs, due: Option<&Due>, patience: Patien
     if locks.require([Capability::Fencing, Capability::Values]).is_ok() {
         job = job.record_runs();
     }
-    Ok(job.build()?.__skipping_abandoned())
+    Ok(job.build()?)
 }
 
 /// Keeps every host from attempting an occurrence again, and returns whether that has worked.
-pub(crate) async fn abandon(job: &Job, occurrence: &Occurrence) -> bool {
-    let Err(error) = job.__abandon(occurrence).await else { return true };
-    let cause = error.source().unwrap_or(&error);
-    tracing::warn!("failed to mark {occurrence} as failed, so it may run again: {cause:#}");
+pub(crate) async fn give_up(job: &Job, occurrence: &Occurrence) -> bool {
+    let Err(error) = job.give_up(occurrence).await else { return true };
+    tracing::warn!("failed to mark {occurrence} as failed, so it may run again: {error:#}");
     false
 }
 
-/// Says how to allow another attempt of an abandoned occurrence.
-async fn way_out(locks: &LockClient, job: &Job, occurrence: &Occurrence) -> String {
-    let key = job.__abandoned_key(occurrence);
+/// Says how to allow another attempt of an occurrence that was given up.
+async fn way_out(locks: &LockClient, args: &RunArgs, occurrence: &Occurrence) -> String {
+    let key = format!("{}/fail/{occurrence}", args.key);
     let found = locks.inspect(&*key).await.ok();
     let token = found.as_ref().and_then(|found| found.holder()).and_then(Holder::fencing);
 

@@ -27,7 +27,7 @@ const LONG_MONTH: Duration = Duration::from_hours(32 * 24);
 /// | affects | options |
 /// |---|---|
 /// | every run | [`at_most`](Self::at_most), [`at_least`](Self::at_least), [`cancelled_by`](Self::cancelled_by), [`ttl`](Self::ttl), [`note`](Self::note) |
-/// | every run of an occurrence | [`remember`](Self::remember) |
+/// | every run of an occurrence | [`remember`](Self::remember), [`allow_giving_up`](Self::allow_giving_up) |
 /// | only [`serve`](Job::serve) and [`serve_owned`](Job::serve_owned) | [`attempts`](Self::attempts), [`backoff`](Self::backoff), [`catch_up`](Self::catch_up), [`start_within`](Self::start_within), [`starting_at`](Self::starting_at), [`accept_requests`](Self::accept_requests) |
 /// | only [`run`](Job::run) | [`wait_at_most`](Self::wait_at_most) |
 /// | only [`run`](Job::run) and [`run_now`](Job::run_now) | [`record_runs`](Self::record_runs) |
@@ -65,6 +65,7 @@ pub struct JobBuilder {
     grace: Duration,
     records_runs: bool,
     accepts_requests: bool,
+    allows_giving_up: bool,
     attempts: Option<u32>,
     backoff: Option<(Duration, Duration)>,
     catch_up: Option<CatchUp>,
@@ -96,6 +97,7 @@ impl JobBuilder {
             grace: Duration::ZERO,
             records_runs: false,
             accepts_requests: false,
+            allows_giving_up: false,
             attempts: None,
             backoff: None,
             catch_up: None,
@@ -211,6 +213,13 @@ impl JobBuilder {
         self
     }
 
+    /// Lets the work [give up](Job::give_up) an occurrence, at the cost of a read before each
+    /// attempt. A replica without this option ignores the marker of such an occurrence.
+    pub fn allow_giving_up(mut self) -> Self {
+        self.allows_giving_up = true;
+        self
+    }
+
     /// Sets how often [`serve`](Job::serve) attempts each occurrence, across all replicas. The
     /// default is 3.
     ///
@@ -319,7 +328,7 @@ impl JobBuilder {
             grace,
             records_runs: self.records_runs,
             accepts_requests: self.accepts_requests,
-            skips_abandoned: false,
+            given_up: self.allows_giving_up.then(Default::default),
             policy,
         })
     }

@@ -56,12 +56,11 @@ impl Server<'_> {
             shutdown: self.shutdown.clone(),
             failed: CancellationToken::new(),
             has_seen_stop: Arc::default(),
-            verdict: Arc::default(),
         };
-        let verdict = Arc::clone(&run.verdict);
+        self.job.take_given_up(); // an earlier call's marker may have been revoked
 
         let name = &self.job.name;
-        let occurrence = &run.occurrence;
+        let occurrence = run.occurrence.clone();
         let attempt = run.attempt;
         let span = tracing::info_span!("job", %name, %occurrence, attempt);
 
@@ -72,8 +71,12 @@ impl Server<'_> {
             ending = supervise(self.job, run, work).instrument(span.clone()) => ending,
             never = self.follow_control() => match never {},
         };
+        let is_final = self.job.take_given_up() == Some(occurrence);
         let Some(ending) = ending else { return };
-        let ending = verdict.get().unwrap_or(&ending);
+        let ending = &match ending {
+            Ending::Failed(error) | Ending::Stopped(error) if is_final => Ending::Final(error),
+            ending => ending,
+        };
         let took = clock.now().since(began);
 
         self.recording = Some(span.in_scope(|| self.start_recording(lease, view, ending, took)));

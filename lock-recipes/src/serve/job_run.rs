@@ -1,12 +1,11 @@
 //! What the work of a served job knows about its attempt.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use lock_core::{CancellationToken, FencingToken, Lease};
 
-use super::ledger::Ending;
 use crate::occurrence::Occurrence;
 
 /// One attempt at an occurrence, as passed to the work of [`Job::serve`](crate::Job::serve).
@@ -22,8 +21,6 @@ pub struct JobRun {
     pub(super) failed: CancellationToken,
     /// Whether any clone has told the work to stop.
     pub(super) has_seen_stop: Arc<AtomicBool>,
-    /// How the attempt has ended, if the work knows better than its result shows.
-    pub(super) verdict: Arc<OnceLock<Ending>>,
 }
 
 impl JobRun {
@@ -97,17 +94,5 @@ impl JobRun {
     /// under a lock with another key.
     pub fn lease(&self) -> &Lease {
         &self.lease
-    }
-
-    /// Only for `lockctl`: fails the attempt with this error, which a shutdown has not caused.
-    #[doc(hidden)]
-    pub fn __fail(&self, error: String) {
-        let _ = self.verdict.set(Ending::Failed(error));
-    }
-
-    /// Only for `lockctl`: fails the attempt with this error, and its occurrence with it.
-    #[doc(hidden)]
-    pub fn __give_up(&self, error: String) {
-        let _ = self.verdict.set(Ending::Abandoned(error));
     }
 }

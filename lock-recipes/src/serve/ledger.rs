@@ -14,8 +14,8 @@ const MAX_REFUNDS: u32 = 10;
 pub(super) enum Ending {
     Succeeded,
     Failed(String),
-    /// Failed in a way that another attempt would repeat.
-    Abandoned(String),
+    /// Failed, and has given up its occurrence.
+    Final(String),
     /// Stopped by a shutdown, with this error.
     Stopped(String),
     /// The replica shut down or lost the lock before the work could start.
@@ -26,7 +26,7 @@ impl Ending {
     pub(super) fn outcome(&self) -> RunOutcome {
         match self {
             Self::Succeeded => RunOutcome::Succeeded,
-            Self::Failed(_) | Self::Abandoned(_) => RunOutcome::Failed,
+            Self::Failed(_) | Self::Final(_) => RunOutcome::Failed,
             Self::Stopped(_) | Self::NotStarted => RunOutcome::Interrupted,
         }
     }
@@ -34,7 +34,7 @@ impl Ending {
     fn apply(&self, run: &mut Entry, now: Millis) {
         let error = match self {
             Self::Succeeded => None,
-            Self::Failed(error) | Self::Abandoned(error) => Some(error.clone()),
+            Self::Failed(error) | Self::Final(error) => Some(error.clone()),
             Self::Stopped(error) => Some(format!("the replica shut down: {error}")),
             Self::NotStarted => {
                 Some("the replica shut down or lost the lock before the start".into())
@@ -104,7 +104,7 @@ impl Plan {
 
     /// Records how the running attempt ended. Returns `true` if that fails the occurrence.
     pub(super) fn end(&self, record: &mut Record, ending: &Ending, now: Millis) -> bool {
-        let is_abandoned = matches!(ending, Ending::Abandoned(_));
+        let has_given_up = matches!(ending, Ending::Final(_));
         if let Some(requested) = record.running_request() {
             let occurrence = requested.run.occurrence.clone();
             Self::end_request(record, ending, now);
@@ -112,7 +112,7 @@ impl Plan {
             // The occurrence of a requested retry may have attempts of its own left.
             let current = record.current.as_ref();
             let is_final =
-                is_abandoned && current.is_some_and(|it| it.run.occurrence == occurrence);
+                has_given_up && current.is_some_and(|it| it.run.occurrence == occurrence);
             if is_final {
                 self.give_up(record);
             }
@@ -134,11 +134,11 @@ impl Plan {
                 current.refunds += 1;
             }
             Ending::NotStarted => current.attempts = current.attempts.saturating_sub(1),
-            Ending::Succeeded | Ending::Abandoned(_) | Ending::Stopped(_) => {}
+            Ending::Succeeded | Ending::Final(_) | Ending::Stopped(_) => {}
         }
 
         let run = current.run.clone();
-        let is_final = is_abandoned || current.attempts >= self.policy.attempts;
+        let is_final = has_given_up || current.attempts >= self.policy.attempts;
         record.log(run);
 
         if matches!(ending, Ending::Succeeded) {

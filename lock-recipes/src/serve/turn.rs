@@ -153,7 +153,7 @@ impl Server<'_> {
                     self.plan.end(&mut view.record, &Ending::Succeeded, now);
                     Some(RunOutcome::Skipped)
                 }
-                Step::Start(_) | Step::Retry if self.is_abandoned(&view).await? => {
+                Step::Start(_) | Step::Retry if self.is_given_up(&view).await? => {
                     self.plan.give_up(&mut view.record);
                     Some(RunOutcome::GaveUp)
                 }
@@ -278,9 +278,9 @@ impl Server<'_> {
         }
     }
 
-    async fn is_abandoned(&self, view: &View) -> Result<bool> {
+    async fn is_given_up(&self, view: &View) -> Result<bool> {
         let name = view.record.current.as_ref().and_then(|one| one.run.occurrence.as_ref());
-        Box::pin(self.job.is_abandoned(name)).await
+        Box::pin(self.job.is_given_up(name)).await
     }
 
     async fn has_marker(&self, time: Millis) -> Result<bool> {

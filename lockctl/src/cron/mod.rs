@@ -12,12 +12,13 @@ use leasehold::recipes::{CatchUp, Job, JobRun, Schedule};
 use leasehold::{CancellationToken, LockClient};
 use rustix::process::{Signal, getpid};
 use serde_json::json;
+use tokio::sync::Mutex;
 
 use self::report::{Attempt, Reporter};
 use crate::args::{LockArgs, positive_time, time};
 use crate::calendar::{self, DAY, Period};
 use crate::end::{Failure, Result};
-use crate::job::{OCCURRENCE, abandon};
+use crate::job::{OCCURRENCE, give_up};
 use crate::lock::note;
 use crate::outage::Patience;
 use crate::run_args::{CommandArgs, LeftoverArgs, Limits, SignalTo};
@@ -158,8 +159,20 @@ async fn serve(
     let connected = shutdown.run_until_cancelled(Patience::FOREVER.retry(connect)).await;
     let Some(locks) = &connected.transpose()? else { return Ok(()) };
 
-    let job = &args.job(locks, shutdown)?;
+    // The library blames a shutdown for any failure that follows it, so it learns of one only once
+    // the command has ended.
+    let stop = &CancellationToken::new();
+    let running = &Mutex::new(());
+    let stop_when_idle = async {
+        shutdown.cancelled().await;
+        let _idle = running.lock().await;
+        stop.cancel();
+        std::future::pending().await
+    };
+
+    let job = &args.job(locks, stop.clone())?;
     let work = |run: JobRun| async move {
+        let _running = running.lock().await;
         let occurrence = run.occurrence().to_string();
         let attempt_number = run.attempt().to_string();
         let scheduled = status::utc(run.scheduled()).unwrap_or_default();
@@ -180,26 +193,25 @@ async fn serve(
         };
         let result = match result {
             Ok(0) => Ok(()),
-            Ok(code) => {
-                let error = format!("exit code {code}");
-                if is_own_failure {
-                    run.__fail(error.clone());
-                }
-                Err(error)
-            }
+            Ok(code) => Err(format!("exit code {code}")),
             Err(failure) if failure.is_final => {
-                // The record stops the other replicas, and the marker stops `lockctl run`.
-                run.__give_up(failure.message.clone());
-                abandon(job, run.occurrence()).await;
+                give_up(job, run.occurrence()).await;
                 Err(format!("{failure}; to attempt it again, use `lockctl retry`"))
             }
             Err(failure) => Err(failure.message),
         };
-        attempt.end(&result, supervisor.shutdown().is_cancelled() && !is_own_failure);
+        if supervisor.shutdown().is_cancelled() && !is_own_failure {
+            stop.cancel();
+        }
+        attempt.end(&result, stop.is_cancelled());
         result
     };
 
-    Ok(drain(locks, job.serve(schedule, work)).await?)
+    tokio::select! {
+        biased;
+        never = stop_when_idle => never,
+        served = drain(locks, job.serve(schedule, work)) => Ok(served?),
+    }
 }
 
 impl CronArgs {
@@ -276,6 +288,7 @@ impl CronArgs {
             .note(note(locks, &self.lock, getpid()))
             .cancelled_by(shutdown, LIBRARY_GRACE)
             .attempts(self.attempts)
+            .allow_giving_up()
             .backoff(self.backoff, max_backoff)
             .catch_up(match self.catch_up {
                 Which::Latest => CatchUp::Latest,
@@ -292,7 +305,7 @@ impl CronArgs {
             job = job.ttl(ttl);
         }
 
-        Ok(job.build()?.__skipping_abandoned())
+        Ok(job.build()?)
     }
 }
 

@@ -1,10 +1,10 @@
 //! `Job::serve` on the memory store, in virtual time.
 
-mod abandoned;
 mod attempts;
 mod catching_up;
 mod data_loss;
 mod gauges;
+mod giving_up;
 mod late;
 mod pauses;
 mod records;
