@@ -11,28 +11,36 @@ use crate::error::{Error, Result};
 /// The size limit of a file, which is ample for a bundle of all root certificates.
 const MAX_FILE_MIB: u64 = 16;
 
+/// The size limit of a text file. Parsing one can take a hundred times its size in memory.
+const MAX_TEXT_MIB: u64 = 1;
+
 /// Reads a file that the user has named. A wrong path, such as `/dev/zero`, fails quickly.
 ///
 /// # Errors
 ///
 /// Fails if the file cannot be read, or is too large.
 pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let mut file = File::open(path)?.take((MAX_FILE_MIB << 20) + 1);
+    read_at_most(path, MAX_FILE_MIB)
+}
+
+fn read_at_most(path: &Path, mib: u64) -> io::Result<Vec<u8>> {
+    let mut file = File::open(path)?.take((mib << 20) + 1);
     let mut contents = Vec::new();
     file.read_to_end(&mut contents)?;
     match file.limit() {
-        0 => Err(io::Error::other(format!("it is larger than {MAX_FILE_MIB} MiB"))),
+        0 => Err(io::Error::other(format!("it is larger than {mib} MiB"))),
         _ => Ok(contents),
     }
 }
 
-/// Like [`read_file`], for UTF-8 text.
+/// Like [`read_file`], for a small UTF-8 text such as a URL, a token or a configuration.
 ///
 /// # Errors
 ///
 /// Also fails if the file has another encoding.
 pub fn read_text(path: &Path) -> io::Result<String> {
-    String::from_utf8(read_file(path)?).map_err(|_| io::Error::other("it is not UTF-8 text"))
+    let contents = read_at_most(path, MAX_TEXT_MIB)?;
+    String::from_utf8(contents).map_err(|_| io::Error::other("it is not UTF-8 text"))
 }
 
 /// Strips surrounding whitespace, and any quotes that a shell would have removed.
@@ -99,7 +107,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
 }
 
 /// Joins names into a list for an error message.
-pub(crate) fn listed(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+pub fn listed(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let names: Vec<_> = names.into_iter().map(|name| name.as_ref().to_owned()).collect();
     if names.is_empty() { "none".into() } else { names.join(", ") }
 }
@@ -111,8 +119,10 @@ mod tests {
     #[cfg(unix)]
     #[test]
     fn endless_file_is_rejected() {
-        let error = read_text("/dev/zero".as_ref()).unwrap_err();
+        let error = read_file("/dev/zero".as_ref()).unwrap_err();
         assert_eq!(error.to_string(), "it is larger than 16 MiB");
+        let error = read_text("/dev/zero".as_ref()).unwrap_err();
+        assert_eq!(error.to_string(), "it is larger than 1 MiB");
     }
 
     #[test]

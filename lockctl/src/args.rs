@@ -15,12 +15,10 @@ use crate::status::{ResetArgs, StatusArgs};
 
 /// Run commands under a distributed lock, and inspect and free locks.
 ///
-/// Locks can be kept in Redis, PostgreSQL, MySQL, MariaDB, etcd, Kubernetes, DynamoDB, S3, Azure
-/// Blob Storage, Google Cloud Storage or a SQLite file.
-///
 /// The store is selected by `--url`, `--provider`, `--config` or the variable `LOCK_DEFAULT`.
-/// Otherwise, locks are kept in `~/.local/state/lockctl/locks.db`, which only excludes this user's
-/// processes on this host. That takes `--local` wherever another store was probably meant.
+/// Otherwise, a build that has SQLite keeps locks in `~/.local/state/lockctl/locks.db`, which only
+/// excludes this user's processes on this host. That takes `--local` wherever another store was
+/// probably meant.
 ///
 /// A command and its descendants are ended before its lease expires, with SIGTERM and then SIGKILL.
 /// A paused host or a revoked lock can still cause an overlap, so have the command send
@@ -29,7 +27,7 @@ use crate::status::{ResetArgs, StatusArgs};
 /// The man page describes the environment variables, signals and JSON output. Read it with
 /// `lockctl man | man -l -`.
 #[derive(Debug, Parser)]
-#[command(name = "lockctl", version, max_term_width = 100, after_help = EXIT_CODES)]
+#[command(name = "lockctl", version, max_term_width = 100)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) store: StoreArgs,
@@ -48,23 +46,9 @@ pub(crate) struct Cli {
 
 const GLOBAL: &str = "Global options";
 
-const EXIT_CODES: &str = "\
-Exit codes: the command's own, or 128 + the signal that terminated it. Otherwise:
-    1  key is free, nothing was changed, or a check failed
-   64  invalid arguments               75  another owner holds the lock
-   65  stored data is not a lock       76  lock lost, or a time limit exceeded
-   69  store unavailable               77  store denied access
-   71  system call failed              78  invalid configuration
-   74  failed to write the output     126  command not executable
-                                      127  command not found";
-
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StoreArgs {
-    /// Use the store at this URL, such as `redis://db-1` or `postgres://app@db-1/app`.
-    ///
-    /// Other stores have URLs such as `mysql://app@db-1/app`, `etcd://etcd-1:2379`,
-    /// `kubernetes://namespace`, `dynamodb://table`, `s3://bucket/locks`, `az://container/locks`,
-    /// `gs://bucket/locks` and `sqlite:///var/lib/locks.db`.
+    /// Use the store at this URL. `lockctl --help` lists the schemes.
     ///
     /// Other users of the host can see command-line arguments. If the URL has a password, put it in
     /// `LOCK_<NAME>_URL` and use `--provider`.

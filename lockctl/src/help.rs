@@ -3,14 +3,24 @@
 use std::io::{self, Write as _, stderr};
 use std::path::PathBuf;
 
-use clap::CommandFactory as _;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{CommandFactory as _, FromArgMatches as _};
 use clap_complete::Shell;
 use clap_mangen::Man;
 
 use crate::args::Cli;
 use crate::end::{self, Failure, Result};
-use crate::{say, text};
+use crate::{say, store, text};
+
+const EXIT_CODES: &str = "\
+Exit codes: the command's own, or 128 + the signal that terminated it. Otherwise:
+    1  key is free, nothing was changed, or a check failed
+   64  invalid arguments               75  another owner holds the lock
+   65  stored data is not a lock       76  lock lost, or a time limit exceeded
+   69  store unavailable               77  store denied access
+   71  system call failed              78  invalid configuration
+   74  failed to write the output     126  command not executable
+                                      127  command not found";
 
 /// The sections of the main man page that are not generated from the argument definitions.
 const REFERENCE: &str = include_str!("reference.roff");
@@ -20,6 +30,13 @@ const SEE_ALSO: &str = r#".SH "SEE ALSO"
 \fBlockctl\fR(1), which \fBlockctl man\fR prints, describes the environment variables, signals,
 JSON output and exit codes.
 "#;
+
+/// Parses the arguments. The help ends with the stores of this build, and the exit codes.
+pub(crate) fn parse() -> clap::error::Result<Cli> {
+    let schemes = Vec::from_iter(store::registry().schemes()).join(", ");
+    let command = Cli::command().after_help(format!("URL schemes: {schemes}\n\n{EXIT_CODES}"));
+    Cli::from_arg_matches_mut(&mut command.try_get_matches()?)
+}
 
 /// Prints the help, the version or a usage error, all of which clap returns as errors.
 pub(crate) fn explain(error: &clap::Error) -> Result<u8> {

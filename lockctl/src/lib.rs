@@ -16,7 +16,6 @@ mod duration;
 mod end;
 mod guardian;
 mod help;
-mod input;
 mod job;
 mod lock;
 mod log;
@@ -43,7 +42,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use args::{Cli, Command};
-use clap::Parser as _;
 use end::{Failure, Result};
 use leasehold::LockClient;
 use leasehold::registry::ProviderRegistry;
@@ -83,7 +81,7 @@ pub fn main(registry: ProviderRegistry) -> ExitCode {
 fn run_subcommand(registry: ProviderRegistry) -> ExitCode {
     store::set_registry(registry);
     signals::act_as_init();
-    let cli = match Cli::try_parse() {
+    let cli = match help::parse() {
         Ok(cli) => cli,
         Err(error) => return end(help::explain(&error)),
     };

@@ -1,9 +1,8 @@
 //! Turning arguments into an acquisition, and the subcommands whose locks outlive the process.
 
-use std::convert::Infallible;
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use leasehold::{Acquire, Capability, Error, Fairness, LockClient, LockGuard};
 use rustix::process::{Pid, getpid, getppid};
@@ -113,7 +112,7 @@ pub(crate) async fn acquire(store: &Store, args: &AcquireArgs, json: bool) -> Re
     let acquired = tokio::select! {
         acquired = acquire.acquire() => acquired.map_err(Failure::from),
         failure = interrupted(signals) => Err(failure),
-        never = show_progress(&locks, &args.key) => match never {},
+        never = progress::show(&locks, &args.key, || true) => match never {},
     };
     say::end_progress();
 
@@ -150,23 +149,12 @@ async fn interrupted(mut signals: Signals) -> Failure {
     }
 }
 
-/// Reports who holds the key, once a second.
-async fn show_progress(locks: &LockClient, key: &str) -> Infallible {
-    let started = Instant::now();
-    loop {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        if let Some(occupancy) = progress::held_by_others(locks, key).await
-            && let Some(holder) = occupancy.holder()
-        {
-            say::progress(started.elapsed(), holder, occupancy.waiting());
-        }
-    }
-}
-
 fn report(action: &str, key: &str, guard: &LockGuard, json: bool) {
     if json {
-        let fencing = guard.fencing_token().map(|token| token.as_u64());
-        say::json(&json!({ "key": key, "fencing_token": fencing, "ttl_ms": millis(guard.ttl()) }));
+        let token = guard.fencing_token();
+        let seat = guard.seat();
+        let ttl = millis(guard.ttl());
+        say::json(&json!({ "key": key, "fencing_token": token, "seat": seat, "ttl_ms": ttl }));
     } else {
         say::remark(&format!("{action} `{key}` for {}", say::brief(guard.ttl())));
     }

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use leasehold::{Acquire, LockClient, OwnerToken};
+use lock_core::__private::{read_text, tidy};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use crate::args::StoreArgs;
 use crate::end::{Failure, Result};
-use crate::input::read_small;
 use crate::store::Store;
 use crate::text::redact_value;
 
@@ -41,7 +41,7 @@ impl Token {
     /// Reads the token file of `key`.
     pub(crate) fn read(path: &Path, key: &str) -> Result<Self> {
         let shown = path.display();
-        let text = File::open(path).and_then(read_small).map_err(|error| {
+        let text = read_text(path).map_err(|error| {
             Failure::usage(format!("failed to read the token file {shown}: {error}"))
         })?;
         let token = Self::parse(&text).ok_or_else(|| {
@@ -57,7 +57,7 @@ impl Token {
 
     /// The parser's error is dropped, because it could quote the owner token.
     fn parse(text: &str) -> Option<Self> {
-        serde_json::from_str(text).ok().filter(|token: &Self| token.owner().is_ok())
+        serde_json::from_str(tidy(text)).ok().filter(|token: &Self| token.owner().is_ok())
     }
 
     fn owner(&self) -> leasehold::Result<OwnerToken> {
@@ -146,7 +146,7 @@ impl Token {
 
         // Overwriting the token of a held lock would leave its holder unable to release it.
         if metadata.len() > 0 {
-            let old = read_small(&file).ok().and_then(|text| Self::parse(&text));
+            let old = read_text(path).ok().and_then(|text| Self::parse(&text));
             let old = old.ok_or_else(|| taken("is not a token file; choose another path"))?;
             if !old.has_expired(store, locks).await? {
                 return Err(taken(&format!(

@@ -29,6 +29,12 @@ fn store_can_be_checked() {
 }
 
 #[test]
+fn help_lists_only_this_store() {
+    let (_, help) = run("$0 --help");
+    assert!(help.contains("URL schemes: folder\n") && !help.contains("://"), "{help}");
+}
+
+#[test]
 fn missing_capabilities_and_stores_are_named() {
     for (script, message) in [
         ("ctl list", "list"),

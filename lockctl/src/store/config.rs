@@ -3,11 +3,13 @@
 use std::path::Path;
 
 use leasehold::registry::{LocksConfig, ProviderConfig};
-use lock_core::__private::read_text;
+use lock_core::__private::{listed, read_text};
 use serde::Deserialize;
 
 use super::env;
 use crate::end::{Failure, Result};
+
+const FORMAT: &str = "the settings must be TOML, at the top level or under `[locks]`";
 
 /// The file of a service that has other settings too.
 #[derive(Deserialize)]
@@ -35,15 +37,14 @@ pub(super) fn provider(
     let problem = match name {
         Some(name) => format!("{origin} names the provider `{name}`, which {file} does not define"),
         None if config.names().next().is_none() => {
-            format!("{file} defines no provider; add a table such as `[providers.jobs]`")
+            format!("{file} defines no provider; {FORMAT}, as in `[providers.jobs]`")
         }
         None => format!(
             "{file} has no default provider; choose one with `--provider`, LOCK_DEFAULT or \
              `default`"
         ),
     };
-    let names = env::listed(&config.names().map(str::to_owned).collect());
-    Err(Failure::config(format!("{problem}; available: {names}")))
+    Err(Failure::config(format!("{problem}; available: {}", listed(config.names()))))
 }
 
 /// Reads the table `locks`, or the whole file if it has none.
@@ -60,16 +61,18 @@ fn read(path: &Path) -> Result<LocksConfig> {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         let line = before.matches('\n').count() + 1;
         let column = before.chars().rev().take_while(|c| !"\n\u{feff}".contains(*c)).count() + 1;
-        Failure::config(format!("{file}:{line}:{column}: {}", without_values(error.message())))
+        let message = format!("{file}:{line}:{column}: {}", without_values(error.message()));
+
+        // An error about one of the settings shows that they were found.
+        let is_found = message.contains("in the configuration");
+        Failure::config(if is_found { message } else { format!("{message}; {FORMAT}") })
     })
 }
 
 /// Drops the part of a message that quotes a misplaced string or URL.
 fn without_values(message: &str) -> String {
     match message.rsplit_once(", expected ") {
-        Some((found, expected)) if found.contains(['"', '@', '=']) => {
-            format!("expected {expected}")
-        }
+        Some((found, rest)) if found.contains(['"', '@', '=']) => format!("expected {rest}"),
         _ => message.to_owned(),
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 
 use leasehold::registry::{LocksConfig, ProviderConfig};
-use lock_core::__private::tidy;
+use lock_core::__private::{listed, tidy};
 
 use crate::end::{Failure, Result};
 
@@ -31,14 +31,6 @@ fn provider_names() -> BTreeSet<String> {
         (!name.is_empty()).then(|| name.to_owned())
     };
     variables().filter_map(|(variable, _)| name(&variable)).collect()
-}
-
-pub(super) fn listed(names: &BTreeSet<String>) -> String {
-    if names.is_empty() {
-        "none".to_owned()
-    } else {
-        Vec::from_iter(names.iter().cloned()).join(", ")
-    }
 }
 
 pub(super) fn default_name() -> Option<String> {

@@ -3,6 +3,8 @@
 //! Another store is never chosen in its place. Versions before 0.2.0 would go on using the local
 //! file, and the two would not exclude each other.
 
+use lock_core::__private::listed;
+
 use super::env;
 use crate::end::{Failure, Result};
 
@@ -27,7 +29,7 @@ pub(super) fn check(purpose: Purpose<'_>) -> Result<()> {
     let (cause, remedy) = match purpose {
         Purpose::DryRun => return Ok(()),
         _ if !names.is_empty() => (
-            format!("the environment defines providers ({})", env::listed(&names)),
+            format!("the environment defines providers ({})", listed(&names)),
             "name one with `--provider` or LOCK_DEFAULT".to_owned(),
         ),
         _ if env::has_url("") => (

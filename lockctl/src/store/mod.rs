@@ -50,19 +50,17 @@ impl Store {
 
     /// Like [`select`](Self::select), but also fails if the local file cannot serve the purpose.
     pub(crate) fn select_for(args: &StoreArgs, purpose: Purpose<'_>) -> Result<Self> {
-        let store = match Self::from_args(args, None)? {
-            Some(store) => store,
-            None => match Self::from_default()? {
-                Some(store) => store,
-                None => {
-                    fallback::check(purpose)?;
-                    let path = local::path()?;
-                    local::warn_if_cron_differs(&path);
-                    Self::local(path)
-                }
-            },
-        };
-        Ok(store.with_args(args))
+        if let Some(store) = Self::from_args(args, None)? {
+            return Ok(store.with_args(args));
+        }
+        if let Some(store) = Self::from_default()? {
+            return Ok(store.with_args(args));
+        }
+
+        fallback::check(purpose)?;
+        let path = local::path()?;
+        local::warn_if_cron_differs(&path);
+        Ok(Self::local(path).with_args(args))
     }
 
     /// Selects the store that a token file was written for, given its label and location.
@@ -315,6 +313,6 @@ pub(crate) fn set_registry(registry: ProviderRegistry) {
     let _ = REGISTRY.set(registry.disable(&["memory"], &reason));
 }
 
-fn registry() -> &'static ProviderRegistry {
+pub(crate) fn registry() -> &'static ProviderRegistry {
     REGISTRY.get_or_init(ProviderRegistry::new)
 }

@@ -9,7 +9,6 @@ mod execution;
 mod helpers;
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use leasehold::{CancellationToken, Lease, LockClient};
@@ -113,10 +112,11 @@ impl<'a> Supervisor<'a> {
         locks: &LockClient,
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
+        let is_waiting = || self.phase.get() == Phase::Waiting;
         let result = tokio::select! {
             biased;
             result = self.handle_signals(work) => result,
-            never = self.show_progress(locks) => match never {},
+            never = progress::show(locks, self.key, is_waiting) => match never {},
         };
         say::end_progress();
         result
@@ -240,23 +240,6 @@ impl<'a> Supervisor<'a> {
         if is_running {
             let _ = self.forward.send(Forwarded { delivery, is_shutdown });
         }
-    }
-
-    /// Periodically shows who holds the lock, until the first command starts.
-    async fn show_progress(&self, locks: &LockClient) -> Infallible {
-        let began = Instant::now();
-        let is_waiting = || self.phase.get() == Phase::Waiting;
-        while is_waiting() {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            if is_waiting()
-                && let Some(occupancy) = progress::held_by_others(locks, self.key).await
-                && is_waiting()
-                && let Some(holder) = occupancy.holder()
-            {
-                say::progress(began.elapsed(), holder, occupancy.waiting());
-            }
-        }
-        std::future::pending().await
     }
 }
 

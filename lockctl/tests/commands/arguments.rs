@@ -95,6 +95,15 @@ fn help_and_man_page_list_every_exit_code() {
     assert!(home.run("completions bash").out.contains("lockctl"));
 }
 
+#[test]
+fn help_lists_the_schemes_of_this_build() {
+    let help = Home::new().run("--help").assert(0, "").out;
+    let (_, rest) = help.split_once("URL schemes: ").unwrap();
+    let schemes = words(rest.split_once("Exit codes").unwrap().0);
+    assert!(schemes.contains("sqlite") && !schemes.contains("memory"), "{help}");
+    assert!(!help.contains("://"), "{help}");
+}
+
 /// Returns the source of the man page, without the escapes for fonts and hyphens.
 fn man_page(home: &Home) -> String {
     let page = home.run("man").assert(0, "").out.replace(r"\-", "-");

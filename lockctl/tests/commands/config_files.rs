@@ -93,6 +93,53 @@ fn errors_give_the_place_but_no_password() {
 }
 
 #[test]
+fn url_can_be_in_a_file_with_an_absolute_path() {
+    let home = Home::new();
+    fs::write(home.path("url"), home.url("secret.db\n")).unwrap();
+    write(&home, &format!("[providers.jobs]\nurl_file = '{}'", home.path("url").display()));
+    home.run("--config locks.toml migrate").assert(0, "/secret.db)");
+    write(&home, "[providers.jobs]\nurl_file = 'url'");
+    home.run("--config locks.toml migrate").assert(78, ":2:12: expected an absolute path");
+}
+
+#[test]
+fn other_kinds_of_file_are_told_the_format() {
+    const FORMAT: &str = "TOML, at the top level or under `[locks]`";
+    let home = Home::new();
+    for text in [
+        "providers:\n  jobs:\n    url: $URL\n",
+        r#"{"providers": {"jobs": {"url": "$URL"}}}"#,
+        "LOCK_JOBS_URL=$URL\n",
+        "LOCK_JOBS_URL=\"$URL\"\n",
+        "$URL\n",
+        "port = 80\n[database]\nurl = '$URL'\n",
+        "# $URL\n",
+    ] {
+        write(&home, &text.replace("$URL", "redis://app:s3cret@127.0.0.1:1"));
+        let ended = home.run("--config locks.toml list").assert(78, FORMAT);
+        assert!(!ended.err.contains("s3cret"), "{ended:?}");
+    }
+
+    write(&home, "[providers.jobs]\nttl = 30");
+    let ended = home.run("--config locks.toml list").assert(78, "`ttl`");
+    assert!(!ended.err.contains(FORMAT), "{ended:?}");
+}
+
+#[test]
+fn file_can_have_up_to_one_mebibyte() {
+    let home = Home::new();
+    let start = format!("{ONE}#").replace("$DIR/", &home.url(""));
+    let text = start.clone() + &"x".repeat((1 << 20) - start.len());
+    write(&home, &text);
+    home.run("--config locks.toml migrate").assert(0, "");
+
+    write(&home, &format!("{text}x"));
+    for file in ["locks.toml", "/dev/zero", "<(yes)"] {
+        home.bash(&format!("lockctl --config {file} list")).assert(78, "larger than 1 MiB");
+    }
+}
+
+#[test]
 fn token_file_needs_the_configuration_but_remembers_its_provider() {
     let home = Home::new();
     write(&home, &format!("default = 'jobs'\n{TWO}"));
