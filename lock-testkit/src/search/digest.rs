@@ -22,6 +22,10 @@ impl Digest {
             // A replica that polls for a key, as it does for a running job, repeats itself.
             let untimed = line.trim_start().split_once(' ').map(|(_, rest)| rest);
             let is_repeat = latest.insert((replica, key), untimed) == Some(untimed);
+            if key.is_none() {
+                latest.retain(|(other, _), _| *other != replica);
+            }
+
             match key {
                 Some(key) if is_repeat || !self.shows(key) => {
                     *left_out.entry(subject(key)).or_default() += 1;

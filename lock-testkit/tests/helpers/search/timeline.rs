@@ -248,3 +248,17 @@ fn repeated_polls_are_only_counted() {
     assert_eq!(printed.matches("contended").count(), 1, "{printed}");
     assert!(printed.contains(r#"left out: {"k": 3}"#), "{printed}");
 }
+
+#[test]
+#[ignore = "another test runs it in a child process"]
+fn replay_of_a_second_wait() {
+    let crash = [at(1_000, Crash { replica: 1, ms: 1_000 })];
+    let _results = Search::<2>::new()
+        .simulate_each(&crash, async |_, locks| locks.lock("k").run(|_| sleep(5 * SECOND)).await);
+}
+
+#[test]
+fn wait_after_a_restart_is_not_a_repeated_poll() {
+    let printed = printed_by("replay_of_a_second_wait");
+    assert_eq!(printed.matches(r#"replica 1 waits for "k""#).count(), 2, "{printed}");
+}
