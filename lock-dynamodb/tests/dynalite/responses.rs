@@ -44,14 +44,14 @@ async fn a_write_that_may_have_arrived_is_never_resent() {
 #[tokio::test]
 async fn connecting_takes_one_request_and_each_operation_two() {
     let table = Table::new();
-    for (options, release) in [("", &["GetItem", "PutItem"][..]), ("&queue=off", &["PutItem"])] {
+    for options in ["", "&queue=off"] {
         let locks = table.try_client(options).await.unwrap();
         let guard = locks.lock("k").acquire().await.unwrap();
         assert_eq!(table.take_actions(), ["DescribeTable", "GetItem", "PutItem"]);
         guard.renew().await.unwrap();
         assert_eq!(table.take_actions(), ["GetItem", "PutItem"]);
         guard.release().await.unwrap();
-        assert_eq!(table.take_actions(), release);
+        assert_eq!(table.take_actions(), ["GetItem", "PutItem"]);
     }
 }
 
