@@ -299,13 +299,6 @@ mod tests {
         Write::new(record.as_bytes(), fastrand::u64(..), Duration::ZERO)
     }
 
-    #[tokio::test]
-    #[ignore = "a benchmark: `cargo test --profile bench -p lock-sqlite --lib cycle -- --ignored --nocapture`"]
-    async fn measure_cycle() {
-        let (_directory, file) = open();
-        lock_testkit::register::compare_cycles(file).await;
-    }
-
     /// Covers M2.
     #[tokio::test]
     async fn exclusive_update_blocks_other_writers_while_it_decides() {

@@ -1,18 +1,33 @@
 //! A named conformance case.
 
-use std::fmt;
-use std::future::Future;
 use std::pin::Pin;
 
 use crate::subject::Subject;
 
-/// A named conformance case.
-#[derive(Clone, Copy)]
-pub struct Case {
+type Body<S> = for<'a> fn(&'a S) -> Pin<Box<dyn Future<Output = ()> + 'a>>;
+
+/// A named case of the suite whose subject is `S`.
+#[derive(Debug)]
+pub struct Case<S = Subject> {
     /// The codes of the guarantees or bug patterns that the case covers, followed by the behaviour
     /// it checks.
     pub name: &'static str,
-    pub(crate) body: for<'a> fn(&'a Subject) -> Pin<Box<dyn Future<Output = ()> + 'a>>,
+    pub(crate) body: Body<S>,
+}
+
+// Deriving these would require them of the subject.
+impl<S> Clone for Case<S> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<S> Copy for Case<S> {}
+
+impl<S> Case<S> {
+    pub(crate) fn new(name: &'static str, body: Body<S>) -> Self {
+        Self { name, body }
+    }
 }
 
 impl Case {
@@ -26,11 +41,5 @@ impl Case {
     /// stall and rerun every failure, so the case measures stalls itself.
     pub(crate) fn blocks_its_runtime(&self) -> bool {
         self.name == "g3_a_lock_survives_a_blocked_runtime"
-    }
-}
-
-impl fmt::Debug for Case {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Case").field(&self.name).finish()
     }
 }

@@ -52,12 +52,6 @@ register_conformance!(
     pin_skips = ""
 );
 
-#[tokio::test]
-#[ignore = "a benchmark: `cargo test --profile bench -p lock-mysql --lib cycle -- --ignored --nocapture`"]
-async fn cycle_cost() {
-    lock_testkit::register::compare_cycles(table().await).await;
-}
-
 /// Covers G5.
 #[tokio::test]
 async fn sweep_deletes_only_idle_unchanged_records() {

@@ -52,19 +52,20 @@ pub(crate) async fn together<F: Future<Output = ()>>(all: impl IntoIterator<Item
 }
 
 /// Polls a future up to `times` times, waiting for a wake-up between polls, and then drops it.
-pub(crate) async fn poll_and_drop<T>(times: usize, future: impl Future<Output = T>) {
+/// Returns whether it completed.
+pub(crate) async fn poll_and_drop<T>(times: usize, future: impl Future<Output = T>) -> bool {
     let mut future = pin!(future);
     let mut left = times;
     poll_fn(|context| {
         if left == 0 {
-            return Poll::Ready(());
+            return Poll::Ready(false);
         }
         left -= 1;
         match future.as_mut().poll(context) {
-            Poll::Ready(_) => Poll::Ready(()),
-            Poll::Pending if left == 0 => Poll::Ready(()),
+            Poll::Ready(_) => Poll::Ready(true),
+            Poll::Pending if left == 0 => Poll::Ready(false),
             Poll::Pending => Poll::Pending,
         }
     })
-    .await;
+    .await
 }

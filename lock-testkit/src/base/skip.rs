@@ -1,6 +1,8 @@
 //! Why a case was skipped.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+
+use lock_core::__private::locked;
 
 /// The cause of a skip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,13 +52,13 @@ impl SkipSlot {
     /// Keeps the first reason, except that a missing capability or hook replaces any other. A slow
     /// machine therefore cannot hide a skip from the pins.
     pub(crate) fn set(&self, kind: SkipKind, reason: impl Into<String>) {
-        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = locked(&self.0);
         if slot.as_ref().is_none_or(|first| kind == SkipKind::Unsupported && first.kind != kind) {
             *slot = Some(Skip { kind, reason: reason.into() });
         }
     }
 
     pub(crate) fn get(&self) -> Option<Skip> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        locked(&self.0).clone()
     }
 }

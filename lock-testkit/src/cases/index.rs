@@ -7,8 +7,8 @@
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __cases {
-    ($callback:ident $($arguments:tt)*) => {
-        $crate::$callback! { $($arguments)*
+    ([$($callback:tt)*] $($arguments:tt)*) => {
+        $($callback)*! { $($arguments)*
             exclusion {
                 e1_one_of_two_owners_is_granted,
                 e1_bl35_one_of_64_racing_owners_is_granted,

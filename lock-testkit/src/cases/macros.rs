@@ -1,4 +1,4 @@
-//! `conformance!` and the helper macros that generate a test for each case.
+//! `conformance!` and the macro that generates a test for each case.
 
 /// Generates a module with one `#[test]` for each conformance case.
 ///
@@ -24,56 +24,26 @@ macro_rules! conformance {
             #[allow(unused_imports, reason = "the closure may need them")]
             use super::*;
 
-            /// A function, so that the closure is compiled once rather than in each of hundreds of
-            /// tests.
-            fn __fresh_subject() -> ::std::pin::Pin<
-                ::std::boxed::Box<dyn ::std::future::Future<Output = $crate::Subject>>,
-            > {
-                ::std::boxed::Box::pin(($subject)())
+            fn __run(case: &'static str) {
+                $crate::run(module_path!(), $pace, $crate::cases::named(case), || ($subject)());
             }
 
-            $crate::__cases! { __tests [$pace] [__fresh_subject] }
+            $crate::__cases! { [$crate::__tests] [__run] }
         }
     };
 }
 
+/// Generates a test for each case of a suite. All of them call one function with their name, so
+/// that the subject and the runner are compiled once rather than in each of hundreds of tests.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __tests {
-    ([$pace:expr] [$subject:expr] $($family:ident { $($case:ident,)* })*) => {
+    ([$run:ident] $($($group:ident)+ { $($case:ident,)* })*) => {
         $($(
             #[test]
             fn $case() {
-                $crate::run(
-                    module_path!(), $pace, $crate::cases::named(stringify!($case)), $subject,
-                );
+                $run(stringify!($case));
             }
         )*)*
-    };
-}
-
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __case {
-    ($family:ident $case:ident) => {
-        $crate::cases::case(stringify!($case), |subject| {
-            ::std::boxed::Box::pin($crate::cases::$family::$case(subject))
-        })
-    };
-}
-
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __list {
-    ($($family:ident { $($case:ident,)* })*) => {
-        vec![$($($crate::__case!($family $case),)*)*]
-    };
-}
-
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __names {
-    ($($family:ident { $($case:ident,)* })*) => {
-        &[$($((stringify!($family), stringify!($case)),)*)*]
     };
 }

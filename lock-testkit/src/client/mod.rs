@@ -83,20 +83,7 @@ macro_rules! client_conformance {
                 $crate::client::run(module_path!(), $pace, case, $subject);
             }
 
-            $crate::__client_cases! { [$crate::__client_tests] [__run] }
+            $crate::__client_cases! { [$crate::__tests] [__run] }
         }
-    };
-}
-
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __client_tests {
-    ([$run:ident] $($kind:ident $family:ident { $($case:ident,)* })*) => {
-        $($(
-            #[test]
-            fn $case() {
-                $run(stringify!($case));
-            }
-        )*)*
     };
 }

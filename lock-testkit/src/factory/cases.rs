@@ -10,13 +10,14 @@ use lock_core::backend::{Claim, Ttl};
 use lock_core::{ErrorKind, LockKey, OwnerToken};
 use tokio::time::Instant;
 
-use super::case::Case;
 use super::fake::{Behaviour, ClosedPort, FakeServer};
 use super::malformed::{OddUrl, broken, unusual, unusual_values};
-use super::probe::{Attempt, poll_and_drop};
+use super::probe::Attempt;
 use super::subject::FactorySubject;
 use super::text::Parts;
 use super::{rotation, table};
+use crate::base::concurrent::poll_and_drop;
+use crate::case::Case;
 
 /// An option that no factory recognizes.
 const UNKNOWN_OPTION: &str = "no_such_option";
@@ -39,13 +40,19 @@ const GARBAGE: [&[u8]; 7] = [
     b"*2147483647\r\n",
 ];
 
+macro_rules! list {
+    (factory { $($case:ident,)* }) => {
+        vec![$(Case::new(stringify!($case), |subject| Box::pin($case(subject))),)*]
+    };
+}
+
 /// Returns every case of the factory suite.
-pub fn all() -> Vec<Case> {
-    crate::__factory_cases! { __factory_list }
+pub fn all() -> Vec<Case<FactorySubject>> {
+    crate::__factory_cases!([list])
 }
 
 /// Finds a case by name. Tests use this because calling a case directly would compile it again.
-pub fn named(name: &str) -> Case {
+pub fn named(name: &str) -> Case<FactorySubject> {
     let found = all().into_iter().find(|case| case.name == name);
     found.unwrap_or_else(|| panic!("the factory suite has no case `{name}`"))
 }

@@ -1,6 +1,5 @@
 //! The conformance suite for provider factories.
 
-mod case;
 pub mod cases;
 mod fake;
 mod malformed;
@@ -12,7 +11,6 @@ mod subject;
 mod table;
 mod text;
 
-pub use case::Case;
 pub use rotation::Rotation;
 pub use runner::{check, run};
 pub use subject::FactorySubject;
@@ -39,15 +37,12 @@ macro_rules! factory_conformance {
             #[allow(unused_imports, reason = "the closure may need them")]
             use super::*;
 
-            /// A function, so that the closure and the runner are compiled once rather than in each
-            /// test.
-            fn __fresh_subject() -> ::std::pin::Pin<
-                ::std::boxed::Box<dyn ::std::future::Future<Output = $crate::FactorySubject>>,
-            > {
-                ::std::boxed::Box::pin(($subject)())
+            fn __run(case: &'static str) {
+                let case = $crate::factory::cases::named(case);
+                $crate::factory::run(module_path!(), case, || ($subject)());
             }
 
-            $crate::__factory_cases! { __factory_tests [__fresh_subject] }
+            $crate::__factory_cases! { [$crate::__tests] [__run] }
         }
     };
 }
@@ -56,63 +51,33 @@ macro_rules! factory_conformance {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __factory_cases {
-    ($callback:ident $($arguments:tt)*) => {
-        $crate::$callback! { $($arguments)*
-            the_working_url_connects_and_a_lock_is_granted_and_released,
-            e1_connecting_twice_makes_providers_that_share_their_locks,
-            bl36_every_scheme_is_in_lower_case,
-            w3_bl36_an_unknown_option_is_refused_and_named,
-            w3_bl36_an_option_without_a_name_is_refused,
-            w3_an_option_that_is_given_twice_is_refused_and_named,
-            w3_a_malformed_url_is_refused,
-            w3_an_unusual_url_is_refused_or_works,
-            w3_an_unusual_value_of_an_option_is_refused_or_works,
-            w3_a_port_where_nobody_listens_is_unavailable,
-            w3_a_server_that_never_answers_is_unavailable,
-            w3_a_server_that_closes_every_connection_is_unavailable,
-            w3_a_server_that_answers_garbage_is_an_error,
-            w3_bl19_a_wrong_password_is_denied,
-            w3_several_hosts_work_or_are_refused_with_a_reason,
-            no_error_shows_a_secret,
-            no_provider_lock_or_registry_shows_a_secret,
-            g5_a_dropped_connect_leaves_nothing_that_panics,
-            g5_a_dropped_connect_closes_its_connections,
-            common_url_options_work_or_are_rejected,
-            common_tls_options_work_or_are_rejected,
-            callback_replaces_the_credentials_in_the_url,
-            password_rotation_loses_no_lock_and_fails_no_request,
-        }
-    };
-}
-
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __factory_tests {
-    ([$subject:expr] $($case:ident,)*) => {
-        $(
-            #[test]
-            fn $case() {
-                let case = $crate::factory::cases::named(stringify!($case));
-                $crate::factory::run(module_path!(), case, $subject);
+    ([$($callback:tt)*] $($arguments:tt)*) => {
+        $($callback)*! { $($arguments)*
+            factory {
+                the_working_url_connects_and_a_lock_is_granted_and_released,
+                e1_connecting_twice_makes_providers_that_share_their_locks,
+                bl36_every_scheme_is_in_lower_case,
+                w3_bl36_an_unknown_option_is_refused_and_named,
+                w3_bl36_an_option_without_a_name_is_refused,
+                w3_an_option_that_is_given_twice_is_refused_and_named,
+                w3_a_malformed_url_is_refused,
+                w3_an_unusual_url_is_refused_or_works,
+                w3_an_unusual_value_of_an_option_is_refused_or_works,
+                w3_a_port_where_nobody_listens_is_unavailable,
+                w3_a_server_that_never_answers_is_unavailable,
+                w3_a_server_that_closes_every_connection_is_unavailable,
+                w3_a_server_that_answers_garbage_is_an_error,
+                w3_bl19_a_wrong_password_is_denied,
+                w3_several_hosts_work_or_are_refused_with_a_reason,
+                no_error_shows_a_secret,
+                no_provider_lock_or_registry_shows_a_secret,
+                g5_a_dropped_connect_leaves_nothing_that_panics,
+                g5_a_dropped_connect_closes_its_connections,
+                common_url_options_work_or_are_rejected,
+                common_tls_options_work_or_are_rejected,
+                callback_replaces_the_credentials_in_the_url,
+                password_rotation_loses_no_lock_and_fails_no_request,
             }
-        )*
-    };
-}
-
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __factory_case {
-    ($case:ident) => {
-        $crate::factory::Case::new(stringify!($case), |subject| {
-            ::std::boxed::Box::pin($crate::factory::cases::$case(subject))
-        })
-    };
-}
-
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __factory_list {
-    ($($case:ident,)*) => {
-        vec![$($crate::__factory_case!($case),)*]
+        }
     };
 }

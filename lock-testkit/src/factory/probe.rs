@@ -2,9 +2,6 @@
 
 use std::error::Error as _;
 use std::fmt;
-use std::future::{Future, poll_fn};
-use std::pin::pin;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use lock_core::{Error, ErrorKind, LockClient};
@@ -190,23 +187,4 @@ fn renderings(error: &Error) -> Vec<(&'static str, String)> {
         cause = one.source();
     }
     forms
-}
-
-/// Polls a future up to `times` times, waiting for a wake-up between polls, and then drops it.
-/// Returns whether it completed.
-pub(super) async fn poll_and_drop<T>(times: usize, future: impl Future<Output = T>) -> bool {
-    let mut future = pin!(future);
-    let mut left = times;
-    poll_fn(|context| {
-        if left == 0 {
-            return Poll::Ready(false);
-        }
-        left -= 1;
-        match future.as_mut().poll(context) {
-            Poll::Ready(_) => Poll::Ready(true),
-            Poll::Pending if left == 0 => Poll::Ready(false),
-            Poll::Pending => Poll::Pending,
-        }
-    })
-    .await
 }

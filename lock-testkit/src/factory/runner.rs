@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Builder;
 
-use super::case::Case;
 use super::panics;
 use super::subject::FactorySubject;
 use crate::base::failure::Panics;
+use crate::case::Case;
 use crate::running::{CaseReport, Outcome, report};
 
 /// The timeout for a whole case. Each connection attempt also has a shorter one.
@@ -37,7 +37,7 @@ const CASE_TIMEOUT: Duration = Duration::from_secs(300);
 ///     FactorySubject::new(lock_memory::factory(), "memory://shared")
 /// });
 /// ```
-pub fn run<F, S>(suite: &'static str, case: Case, subject: F)
+pub fn run<F, S>(suite: &'static str, case: Case<FactorySubject>, subject: F)
 where
     F: FnOnce() -> S + Send + 'static,
     S: Future<Output = FactorySubject>,
@@ -64,7 +64,7 @@ where
 /// });
 /// assert!(result.is_ok());
 /// ```
-pub fn check<F, S>(case: Case, subject: F) -> std::thread::Result<Outcome>
+pub fn check<F, S>(case: Case<FactorySubject>, subject: F) -> std::thread::Result<Outcome>
 where
     F: FnOnce() -> S + Send + 'static,
     S: Future<Output = FactorySubject>,
@@ -72,7 +72,7 @@ where
     supervise(case, subject).into_outcome()
 }
 
-fn supervise<F, S>(case: Case, subject: F) -> CaseReport
+fn supervise<F, S>(case: Case<FactorySubject>, subject: F) -> CaseReport
 where
     F: FnOnce() -> S + Send + 'static,
     S: Future<Output = FactorySubject>,
@@ -97,7 +97,10 @@ where
     finished.unwrap_or_else(|panic| CaseReport::new(Err(panic)))
 }
 
-fn run_in_new_runtime<F, S>(case: Case, subject: F) -> std::thread::Result<CaseReport>
+fn run_in_new_runtime<F, S>(
+    case: Case<FactorySubject>,
+    subject: F,
+) -> std::thread::Result<CaseReport>
 where
     F: FnOnce() -> S,
     S: Future<Output = FactorySubject>,
@@ -112,7 +115,7 @@ where
     let outcome = Panics::catch(|| {
         runtime.block_on(async {
             let subject = subject().await;
-            case.play(&subject).await;
+            (case.body)(&subject).await;
             let all: Vec<_> = super::cases::all().iter().map(|case| case.name).collect();
             subject.report(case.name, &all)
         })

@@ -3,9 +3,10 @@
 use std::any::Any;
 use std::fmt;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use lock_core::backend::ProviderFactory;
 use lock_core::registry::ProviderRegistry;
 
@@ -232,12 +233,12 @@ impl FactorySubject {
 
     /// Records that a step is being retried after a timeout.
     pub(super) fn record_rerun(&self, error: &str) {
-        self.reruns.lock().unwrap_or_else(PoisonError::into_inner).push(self.redacted(error));
+        locked(&self.reruns).push(self.redacted(error));
     }
 
     /// Returns the report of a case that has not failed, checked against the pinned skips.
     pub(super) fn report(&self, case: &str, all: &[&str]) -> CaseReport {
-        let reruns = self.reruns.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let reruns = locked(&self.reruns).clone();
         CaseReport { reruns, ..CaseReport::new(Ok(self.skip.get())) }.pinned(&self.pins, case, all)
     }
 

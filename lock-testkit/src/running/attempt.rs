@@ -2,9 +2,10 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use tokio::runtime::{Builder, Runtime};
 
 use super::setup::set_up;
@@ -169,7 +170,7 @@ impl Runner<'_> {
     }
 
     fn watchdog(&self) -> MutexGuard<'_, Watchdog> {
-        self.watchdog.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(self.watchdog)
     }
 }
 

@@ -8,8 +8,10 @@ mod watchdog;
 
 use std::future::Future;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+
+use lock_core::__private::locked;
 
 pub use report::{CaseReport, Outcome};
 
@@ -119,7 +121,7 @@ fn supervise(suite: &'static str, pace: Pace, case: Case, subject: SubjectFactor
     let mut reruns = Vec::new();
     let finished = loop {
         let update = updates.recv_timeout(WATCHDOG_INTERVAL);
-        let mut watchdog = watchdog.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watchdog = locked(&watchdog);
         match update {
             Ok(Progress::Rerun(message)) => reruns.push(message),
             Ok(Progress::Done(finished)) => {
@@ -138,7 +140,7 @@ fn supervise(suite: &'static str, pace: Pace, case: Case, subject: SubjectFactor
         }
     };
 
-    let watchdog = watchdog.lock().unwrap_or_else(PoisonError::into_inner);
+    let watchdog = locked(&watchdog);
     let lacked_another = finished.as_ref().is_ok_and(|finished| !finished.has_another);
     let report = |result| CaseReport {
         result,

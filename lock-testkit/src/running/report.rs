@@ -6,8 +6,10 @@ use std::fmt::Write as _;
 use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::panic::resume_unwind;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
+
+use lock_core::__private::locked;
 
 use crate::base::failure::message;
 use crate::base::pins::Pins;
@@ -89,7 +91,7 @@ pub(crate) fn record(
     static SUITES: Mutex<BTreeMap<&'static str, Summary>> = Mutex::new(BTreeMap::new());
 
     append_to_file(&line(suite, case, &report, took));
-    let mut suites = SUITES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut suites = locked(&SUITES);
     let summary = suites.entry(suite).or_default();
     summary.add(case, &report);
     let mut text = announcement(suite, case, &report);

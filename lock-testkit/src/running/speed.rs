@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use lock_core::__private::locked;
 use tokio::task::AbortHandle;
 
 use crate::subject::Subject;
@@ -38,7 +39,7 @@ pub(super) fn unit_after_delays(
 
 /// Returns a suite's store latency, measuring it on first use.
 pub(super) async fn latency(suite: &'static str, subject: &Subject) -> Duration {
-    let known = LATENCIES.lock().unwrap_or_else(PoisonError::into_inner).get(suite).copied();
+    let known = locked(&LATENCIES).get(suite).copied();
     match known {
         Some(latency) => latency,
         None => {
@@ -54,7 +55,7 @@ pub(super) async fn latency(suite: &'static str, subject: &Subject) -> Duration 
 
 /// Records a suite's latency if it is the highest seen so far.
 pub(super) fn record_latency(suite: &'static str, latency: Duration) {
-    let mut latencies = LATENCIES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut latencies = locked(&LATENCIES);
     let known = latencies.entry(suite).or_default();
     *known = latency.max(*known);
 }

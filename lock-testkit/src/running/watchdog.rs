@@ -1,8 +1,10 @@
 //! Detects a hanging case and reports where it is stuck.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+
+use lock_core::__private::locked;
 
 use super::setup;
 use crate::base::failure::Panics;
@@ -37,16 +39,16 @@ pub(super) struct Idle {
 
 impl Idle {
     pub(super) fn record_park(&self) {
-        *self.since.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *locked(&self.since) = Some(Instant::now());
         self.times.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn record_unpark(&self) {
-        *self.since.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *locked(&self.since) = None;
     }
 
     fn is_long(&self) -> bool {
-        let since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
+        let since = locked(&self.since);
         since.is_some_and(|since| since.elapsed() > IDLE_TIMEOUT)
     }
 

@@ -170,7 +170,7 @@ mod tests {
 
     use super::step::{Op, Who};
     use super::*;
-    use crate::{Pace, cases, run};
+    use crate::{Case, Pace, run};
 
     #[test]
     fn waiter_queues_again_after_a_cancelled_hand_over_reached_it() {
@@ -183,7 +183,7 @@ mod tests {
             assert_eq!(played.err().map(|failed| failed.why), None);
         }
 
-        let case = cases::case("cancelled_hand_over", |subject| Box::pin(body(subject)));
+        let case = Case::new("cancelled_hand_over", |subject| Box::pin(body(subject)));
         run("schedules", Pace::Paused, case, || async {
             let store = MemoryProvider::new();
             Subject::new(store.clone()).expire_with(move |key| {

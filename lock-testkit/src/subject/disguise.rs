@@ -4,8 +4,9 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use lock_core::__private::locked;
 use lock_core::backend::{
     Attempt, Claim, FencingFloor, Grant, HandOver, Hints, Inspect, Limit, List, Mode, Page,
     ProviderInfo, Queue, Release, Renewal, Subscription, Transfer, Ttl, async_trait,
@@ -28,7 +29,7 @@ impl Disguise {
         match self {
             Self::Permits => Mode::Permit { of: Limit::new(1).expect("one is in range") },
             Self::OneReader(readers) => {
-                let mut readers = readers.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut readers = locked(readers);
                 let reader = readers.entry(claim.key().clone()).or_insert(*claim.owner_token());
                 if reader == claim.owner_token() { Mode::Shared } else { Mode::Exclusive }
             }

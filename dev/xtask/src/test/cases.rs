@@ -42,8 +42,11 @@ mod tests {
 
     const UPDATE: &str = "UPDATE_CASES=1 cargo test -p xtask cases::";
 
-    /// Pairs each client or slow-link case with its family, which includes the kind of case.
+    /// Pairs each case with its family, which for a client or slow-link case includes its kind.
     macro_rules! names {
+        ($($family:ident { $($case:ident,)* })*) => {
+            &[$($((stringify!($family), stringify!($case)),)*)*]
+        };
         ($($kind:ident $family:ident { $($case:ident,)* })*) => {
             &[$($((concat!(stringify!($kind), " ", stringify!($family)), stringify!($case)),)*)*]
         };
@@ -52,7 +55,7 @@ mod tests {
     #[test]
     fn the_list_matches_the_test_kit() {
         let suites: [(Cases, &[(&str, &str)]); 3] = [
-            (LOCK_CASES, lock_testkit::__cases!(__names)),
+            (LOCK_CASES, lock_testkit::__cases!([names])),
             (CLIENT_CASES, lock_testkit::__client_cases!([names])),
             (LINK_CASES, lock_testkit::__slow_link_cases!([names])),
         ];

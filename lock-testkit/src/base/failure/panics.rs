@@ -6,8 +6,10 @@ use std::fmt::Write as _;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind, set_hook, take_hook};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, Once};
 use std::task::Poll;
+
+use lock_core::__private::locked;
 
 use super::{in_plain_words, message};
 
@@ -94,7 +96,7 @@ impl Panics {
     }
 
     fn all(&self) -> MutexGuard<'_, Vec<Panic>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 }
 

@@ -1,8 +1,9 @@
 //! A client that coalesces its requests while they fail, arrive late or are cancelled (T4).
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use lock_core::backend::{
     Batch, BatchOperation, BatchResponse, Claim, Effect, Grant, ProviderInfo, RenewBatch, Verb,
     async_trait,
@@ -75,7 +76,7 @@ impl Unreliable {
     }
 
     fn script(&self) -> MutexGuard<'_, Script> {
-        self.script.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.script)
     }
 
     /// Schedules trouble, and returns a token that is cancelled when a batch runs into it.

@@ -391,7 +391,7 @@ pub(crate) async fn g4_bw14_work_that_outlives_its_lease_has_no_result(subject: 
     let running =
         client.lock(&key).ttl(ttl).no_renewal().run(async |_| match subject.is_virtual() {
             // The first poll advances the clock.
-            true => poll_and_drop(1, tokio::time::advance(ttl * 2)).await,
+            true => _ = poll_and_drop(1, tokio::time::advance(ttl * 2)).await,
             false => std::thread::sleep(ttl * 2),
         });
     let error = running.await.unwrap_err();

@@ -53,7 +53,7 @@ macro_rules! slow_link_conformance {
                 $crate::client::run(module_path!(), $crate::Pace::Real, case, $subject);
             }
 
-            $crate::__slow_link_cases! { [$crate::__client_tests] [__run] }
+            $crate::__slow_link_cases! { [$crate::__tests] [__run] }
         }
     };
 }

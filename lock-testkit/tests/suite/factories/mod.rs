@@ -7,8 +7,8 @@ mod server;
 use std::time::Duration;
 
 use factory::{Bug, BuggyFactory};
-use lock_testkit::factory::{Case, cases, check};
-use lock_testkit::{FactorySubject, factory_conformance};
+use lock_testkit::factory::{cases, check};
+use lock_testkit::{Case, FactorySubject, factory_conformance};
 use server::{PASSWORD, Server};
 
 const WRONG_PASSWORD: &str = "hunter2";
@@ -30,7 +30,7 @@ async fn subject(bug: Option<Bug>) -> FactorySubject {
 
 factory_conformance!(correct_factory, || async { subject(None).await.pin_skips("") });
 
-fn case(name: &str) -> Case {
+fn case(name: &str) -> Case<FactorySubject> {
     cases::all().into_iter().find(|case| case.name == name).expect("the case should exist")
 }
 
