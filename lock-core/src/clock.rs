@@ -1,7 +1,6 @@
 //! The clocks that measure leases, which tests can replace to control time.
 
 use std::fmt;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

@@ -4,7 +4,6 @@
 //! waiter ahead of them that does not confirm its grant. Safety never depends on it.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -180,7 +179,7 @@ impl Follower {
     ///
     /// The watch starts at the current revision and the line is read afterwards. Nothing depends on
     /// older revisions, which may have been compacted.
-    async fn follow(&self) -> Result<Infallible> {
+    async fn follow(&self) -> Result<!> {
         let start = async {
             let watcher = self.client.watch(&self.span).await?;
             Ok((watcher, self.read().await?))

@@ -9,19 +9,17 @@ use crate::{
     tools,
 };
 
-/// A version for which the standard libraries of both systems are available.
-const CROSS_COMPILER: &str = "1.96.0";
+/// The newest version for which conda-forge has the standard libraries of both systems.
+const FALLBACK_COMPILER: &str = "1.96.0";
 
 /// How long a build may take to find out that it needs Unix.
 const TIMEOUT: Duration = Duration::from_mins(30);
 
 /// Checks the libraries for both systems and `lockctl` for macOS, and names what it leaves out.
 pub(crate) fn cross_check() -> Result<String> {
-    let toolchain = Toolchain::cross(CROSS_COMPILER, &[MACOS, WINDOWS])?;
+    let toolchain = Toolchain::cross(&[MACOS, WINDOWS], FALLBACK_COMPILER)?;
     let check = |target, selection: &str| {
-        let words = format!(
-            "check --locked --ignore-rust-version --all-features --target {target} {selection}"
-        );
+        let words = format!("check --locked --all-features --target {target} {selection}");
         without_c_code(toolchain.cargo(&words)?, target)
     };
 
@@ -36,9 +34,8 @@ pub(crate) fn cross_check() -> Result<String> {
         ],
         |outcome| outcome,
     )?;
-    Ok(format!(
-        "{WINDOWS} and {MACOS} with Rust {CROSS_COMPILER}; left out: the dependencies' C code"
-    ))
+    let version = toolchain.version();
+    Ok(format!("{WINDOWS} and {MACOS} with Rust {version}; left out: the dependencies' C code"))
 }
 
 /// Runs what needs no server on this system: a check of every library, and the suites in memory.

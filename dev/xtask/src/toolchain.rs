@@ -1,4 +1,4 @@
-//! Finds or installs a version of Rust other than the one that runs this program.
+//! Finds or installs Rust for another version or target than this program's.
 
 use std::{
     env,
@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    run::{Result, cargo, command, output},
+    run::{Result, cargo, command, output, run},
     tools,
 };
 
@@ -15,11 +15,16 @@ pub(crate) const ARM: &str = "aarch64-unknown-linux-gnu";
 pub(crate) const MACOS: &str = "aarch64-apple-darwin";
 pub(crate) const WINDOWS: &str = "x86_64-pc-windows-msvc";
 
+/// The features that the published crates use, and that are unstable in a fallback compiler.
+const NEWER_FEATURES: &str = "atomic_try_update,drop_guard,never_type";
+
 /// A compiler, with a build directory of its own.
 pub(crate) struct Toolchain {
     /// The directory with `cargo` and `rustc`.
     programs: PathBuf,
     version: String,
+    /// Whether it is older than our minimum.
+    is_fallback: bool,
 }
 
 impl Toolchain {
@@ -35,18 +40,30 @@ impl Toolchain {
                 .map_err(|error| format!("{error}; or run `rustup toolchain install {version}`"))?
                 .join("bin"),
         };
-        Ok(Self { programs, version: version.to_owned() })
+        Ok(Self { programs, version: version.to_owned(), is_fallback: false })
     }
 
-    /// Installs conda-forge's compiler, with the standard libraries of these targets. If it is older
-    /// than our minimum, its commands need `--ignore-rust-version`.
-    pub(crate) fn cross(version: &str, targets: &[&str]) -> Result<Self> {
-        let mut packages = format!("rust={version}");
-        for target in targets {
-            packages += &format!(" rust-std-{target}={version}");
+    /// Adds these targets to the current toolchain. Where rustup cannot download them, installs
+    /// conda-forge's compiler of the version `fallback` instead.
+    pub(crate) fn cross(targets: &[&str], fallback: &str) -> Result<Self> {
+        if run(command(&format!("rustup target add {}", targets.join(" ")))).is_ok() {
+            let cargo = output(command("rustup which cargo"))?;
+            let programs = Path::new(cargo.trim()).with_file_name("");
+            let version = output(command("rustc --version"))?;
+            let version = version.split_whitespace().nth(1).ok_or("rustc printed no version")?;
+            return Ok(Self { programs, version: version.to_owned(), is_fallback: false });
         }
-        let prefix = tools::from_conda_forge(&format!("rust-{version}-targets"), &packages)?;
-        Ok(Self { programs: prefix.join("bin"), version: version.to_owned() })
+
+        let mut packages = format!("rust={fallback}");
+        for target in targets {
+            packages += &format!(" rust-std-{target}={fallback}");
+        }
+        let prefix = tools::from_conda_forge(&format!("rust-{fallback}-targets"), &packages)?;
+        Ok(Self { programs: prefix.join("bin"), version: fallback.to_owned(), is_fallback: true })
+    }
+
+    pub(crate) fn version(&self) -> &str {
+        &self.version
     }
 
     pub(crate) fn target_directory(&self) -> Result<PathBuf> {
@@ -65,6 +82,12 @@ impl Toolchain {
         // Rustup and Cargo have pointed these at the current toolchain.
         for name in ["CARGO", "LD_LIBRARY_PATH", "RUSTC", "RUSTUP_TOOLCHAIN"] {
             cargo.env_remove(name);
+        }
+
+        if self.is_fallback {
+            cargo.arg("--ignore-rust-version").env("RUSTC_BOOTSTRAP", "1");
+            let features = format!("-Zcrate-attr=feature({NEWER_FEATURES})");
+            cargo.env("RUSTFLAGS", features + " --allow=stable_features");
         }
         Ok(cargo)
     }

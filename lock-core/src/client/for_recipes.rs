@@ -1,5 +1,6 @@
 //! What `lock-recipes` needs from the client's internals. It is not public API.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use tokio::task::JoinHandle;
 use super::lease::Lease;
 use super::lock_client::LockClient;
 use crate::__private::spawn_on;
-use crate::engine::Engine;
 use crate::value::LockKey;
 
 /// Returns a number between zero and one from the client's jitter.
@@ -44,17 +44,10 @@ pub fn spawn_before_drain(
 ) -> JoinHandle<()> {
     let bound = &lease.hold.bound;
     bound.engine.source.counters.begin_background();
-    let counted = Counted(Arc::clone(&bound.engine));
+    let engine = Arc::clone(&bound.engine);
+    let counted = DropGuard::new(engine, |engine| engine.source.counters.end_background());
     spawn_on(&bound.runtime, async move {
         let _counted = counted;
         task.await;
     })
-}
-
-struct Counted(Arc<Engine>);
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.0.source.counters.end_background();
-    }
 }

@@ -1,6 +1,6 @@
 //! Running work while a lock is held.
 
-use std::future::{Future, ready};
+use std::future::ready;
 use std::pin::{Pin, pin};
 use std::slice;
 use std::time::Duration;

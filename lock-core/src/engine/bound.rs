@@ -1,5 +1,6 @@
 //! A claim bundled with its backend lock, the engine, and the runtime for background work.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -85,16 +86,26 @@ impl Bound {
         error.about(self.key().as_arc(), self.engine.provider.info().name_arc())
     }
 
-    /// Runs a release or an undo in the background.
+    /// Runs a release or an undo in the background. If the runtime drops the task before it
+    /// finishes, the claim is recorded as orphaned.
     pub(crate) fn spawn_release<F: Future<Output = ()> + Send + 'static>(
         &self,
         work: impl FnOnce(PendingRelease) -> F,
     ) {
-        let background = Background::begin(&self.engine, &self.claim);
+        // `tokio_util::task::TaskTracker` could do the counting, but depends on `futures-util`.
+        let engine = Arc::clone(&self.engine);
+        engine.source.counters.begin_background();
+        let mut unreleased = DropGuard::new(Some(self.claim.clone()), move |unreleased| {
+            if let Some(claim) = unreleased {
+                engine.own.add_orphan(claim);
+            }
+            engine.source.counters.end_background();
+        });
+
         let work = work(PendingRelease::first_request(&self.engine, self.key()));
         spawn_on(&self.runtime, async move {
             work.await;
-            background.finish();
+            *unreleased = None;
         });
     }
 
@@ -115,35 +126,5 @@ impl Bound {
             let orphan = Self::new(Arc::clone(&self.engine), runtime, claim);
             orphan.undo(Undo { may_be_queued: true, is_reported: false });
         }
-    }
-}
-
-/// Tracks one background task. If the runtime drops the task before it finishes, its claim is
-/// recorded as orphaned.
-///
-/// `tokio_util::task::TaskTracker` could do the counting, but would add a dependency on
-/// `futures-util`.
-struct Background {
-    engine: Arc<Engine>,
-    claim: Option<Claim>,
-}
-
-impl Background {
-    fn begin(engine: &Arc<Engine>, claim: &Claim) -> Self {
-        engine.source.counters.begin_background();
-        Self { engine: Arc::clone(engine), claim: Some(claim.clone()) }
-    }
-
-    fn finish(mut self) {
-        self.claim = None;
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        if let Some(claim) = self.claim.take() {
-            self.engine.own.add_orphan(claim);
-        }
-        self.engine.source.counters.end_background();
     }
 }

@@ -1,5 +1,6 @@
 //! Handing a key from one owner to a fresh one, which is how a ticket is made and redeemed.
 
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -11,31 +12,8 @@ use crate::fairness::Fairness;
 use crate::limiter::{Demand, Priority};
 use crate::retry::{Backoff, RetryStrategy};
 
-/// Undoes an owner when this is dropped, if that owner may hold the key.
-struct UndoOnDrop<'a> {
-    bound: &'a Bound,
-    may_hold: AtomicBool,
-}
-
-impl UndoOnDrop<'_> {
-    /// Sets whether the owner may hold the key, and returns the previous value.
-    fn set_may_hold(&self, may_hold: bool) -> bool {
-        self.may_hold.swap(may_hold, Ordering::Relaxed)
-    }
-
-    /// Leaves the owner alone after all.
-    fn cancel(self) {
-        self.set_may_hold(false);
-    }
-}
-
-impl Drop for UndoOnDrop<'_> {
-    fn drop(&mut self) {
-        if *self.may_hold.get_mut() {
-            self.bound.undo(Undo { may_be_queued: false, is_reported: true });
-        }
-    }
-}
+/// How a new owner is undone, if it may hold the key.
+const UNDO: Undo = Undo { may_be_queued: false, is_reported: true };
 
 impl Bound {
     /// Returns the store's hand-over, or explains that it has no tickets.
@@ -60,25 +38,29 @@ impl Bound {
         let hand_over = self.ticket_support()?;
         let engine = &*self.engine;
         let ttl = next.claim.ttl();
-        let undo = UndoOnDrop { bound: next, may_hold: AtomicBool::new(false) };
+        let may_hold = &AtomicBool::new(false);
+        let undo = DropGuard::new((), |()| {
+            if may_hold.load(Ordering::Relaxed) {
+                next.undo(UNDO);
+            }
+        });
 
-        let undo_ref = &undo;
         let request = |is_retry| async move {
             let demand = Demand { is_retry, ..Demand::new(priority, self.key()) };
             let mut slot = engine.enter(demand).await?;
             slot.budget = slot.budget.at_most(ttl.as_duration());
 
             let sent = engine.clock.now();
-            let was_in_doubt = undo_ref.set_may_hold(true);
+            let was_in_doubt = may_hold.swap(true, Ordering::Relaxed);
             let send = |_| hand_over.hand_over(&next.claim);
             let response = self.request(Verb::HandOver, &mut slot, send).await;
             if response.as_ref().is_err_and(|error| error.effect() == Effect::NotApplied) {
-                undo_ref.set_may_hold(was_in_doubt);
+                may_hold.store(was_in_doubt, Ordering::Relaxed);
             }
             Ok((response?, sent))
         };
         let (transfer, sent) = next.retry_for_caller(request).await.map_err(|error| {
-            let may_hold = undo.may_hold.load(Ordering::Relaxed);
+            let may_hold = may_hold.load(Ordering::Relaxed);
             error.with_effect(if may_hold { Effect::Unknown } else { Effect::NotApplied })
         })?;
 
@@ -103,16 +85,16 @@ impl Bound {
             }
         };
 
-        undo.cancel();
+        DropGuard::dismiss(undo);
         result
     }
 
     /// Keeps this owner from ever getting the key again, after it has handed it to `next`. If that
     /// fails, or the future is dropped, `next` is undone.
     pub(crate) async fn leave_tombstone_for(&self, next: &Self) -> Result<()> {
-        let undo = UndoOnDrop { bound: next, may_hold: AtomicBool::new(true) };
+        let undo = DropGuard::new((), |()| next.undo(UNDO));
         next.retry_for_caller(|is_retry| self.release_until_not_held(is_retry)).await?;
-        undo.cancel();
+        DropGuard::dismiss(undo);
         Ok(())
     }
 

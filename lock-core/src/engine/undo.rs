@@ -1,6 +1,5 @@
 //! Background rollback (*undo*) of acquisitions whose outcome is unknown.
 
-use std::future::Future;
 use std::time::Duration;
 
 use super::Bound;

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::future::pending;
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -371,11 +372,18 @@ impl Lender {
             let place = waiters.partition_point(|ahead| ahead.renews || !renews);
             waiters.insert(place, Waiter { sender, renews });
         }
-        let mut returned = Returned { receiver: returned, lender: self };
+
+        // A connection that arrives as the request leaves is passed on.
+        let mut returned = DropGuard::new(returned, |mut returned| {
+            returned.close();
+            if let Ok(checkout) = returned.try_recv() {
+                self.put_back(checkout);
+            }
+        });
         if let Some(reserve) = self.take_reserve() {
             return reserve;
         }
-        match (&mut returned.receiver).await {
+        match (&mut *returned).await {
             Ok(checkout) => checkout,
             Err(_) => pending().await,
         }
@@ -400,21 +408,6 @@ impl Lender {
             && (is_in_background() || self.pool.idle() == 0)
         {
             locked(&self.reserves.current().idle).push(checkout);
-        }
-    }
-}
-
-/// Receives a returned connection, and passes it on if its request has left by then.
-struct Returned<'a> {
-    receiver: oneshot::Receiver<Checkout>,
-    lender: &'a Lender,
-}
-
-impl Drop for Returned<'_> {
-    fn drop(&mut self) {
-        self.receiver.close();
-        if let Ok(checkout) = self.receiver.try_recv() {
-            self.lender.put_back(checkout);
         }
     }
 }

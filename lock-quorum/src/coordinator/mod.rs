@@ -3,6 +3,7 @@
 mod requests;
 
 use std::collections::HashMap;
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -122,28 +123,6 @@ impl Drop for Listener {
     }
 }
 
-/// Registers a finished claim as an orphan if the runtime shuts down before its responses have been
-/// processed. The quorum's next request then releases it.
-struct OrphanGuard {
-    coordinator: Arc<Coordinator>,
-    finished: bool,
-}
-
-impl OrphanGuard {
-    fn finish(mut self) {
-        self.finished = true;
-    }
-}
-
-impl Drop for OrphanGuard {
-    fn drop(&mut self) {
-        let Coordinator { members, claim, user, .. } = &*self.coordinator;
-        if !self.finished && self.coordinator.campaign().is_over() {
-            members.add_orphan(Orphan { claim: claim.clone(), user: Arc::downgrade(user) });
-        }
-    }
-}
-
 impl Coordinator {
     pub(crate) fn new(members: Arc<Members>, claim: Claim) -> Arc<Self> {
         let campaign = Mutex::new(members.campaign(&claim));
@@ -206,13 +185,20 @@ impl Coordinator {
         if responses.is_empty() && !self.campaign().has_unreleased_grants() {
             return;
         }
-        let orphan_guard = OrphanGuard { coordinator: Arc::clone(&self), finished: false };
+
+        // If the runtime shuts down first, the quorum's next request releases a finished claim.
+        let orphan_guard = DropGuard::new(Arc::clone(&self), |coordinator| {
+            let Self { members, claim, user, .. } = &*coordinator;
+            if coordinator.campaign().is_over() {
+                members.add_orphan(Orphan { claim: claim.clone(), user: Arc::downgrade(user) });
+            }
+        });
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let listener = Listener::new(Arc::clone(&self));
             spawn_on(&runtime, async move {
                 listener.process_all(&mut responses).await;
                 self.release_again(responses).await;
-                orphan_guard.finish();
+                DropGuard::dismiss(orphan_guard);
             });
         }
     }

@@ -4,6 +4,7 @@
 //! Shutting down a runtime drops its tasks, including any unconfirmed releases. The quorum's next
 //! request restarts them on whichever runtime it runs.
 
+use std::mem::DropGuard;
 use std::sync::{Arc, Weak};
 
 use lock_core::__private::spawn_on;
@@ -12,35 +13,18 @@ use tokio::runtime::Handle;
 
 use crate::nodes::members::{Members, Orphan};
 
-/// Puts the claim back on the orphan list if its release is interrupted.
-struct Releasing {
-    members: Arc<Members>,
-    claim: Option<Claim>,
-}
-
-impl Releasing {
-    fn finish(mut self) {
-        self.claim = None;
-    }
-}
-
-impl Drop for Releasing {
-    fn drop(&mut self) {
-        if let Some(claim) = self.claim.take() {
-            self.members.add_orphan(Orphan { claim, user: Weak::new() });
-        }
-    }
-}
-
 /// Releases, in the background, the orphans whose lock has been dropped.
 pub(crate) fn release_orphans(members: &Arc<Members>) {
     let Ok(runtime) = Handle::try_current() else { return };
     for claim in members.take_orphans() {
-        let members = Arc::clone(members);
-        let releasing = Releasing { members, claim: Some(claim.clone()) };
+        // The claim goes back on the list if its release is interrupted.
+        let releasing = DropGuard::new((Arc::clone(members), claim), |(members, claim)| {
+            members.add_orphan(Orphan { claim, user: Weak::new() });
+        });
         spawn_on(&runtime, async move {
-            release(&releasing.members, &claim).await;
-            releasing.finish();
+            let (members, claim) = &*releasing;
+            release(members, claim).await;
+            DropGuard::dismiss(releasing);
         });
     }
 }

@@ -1,6 +1,5 @@
 //! A quorum node and its health.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,6 +1,5 @@
 //! A multiplexed connection that reconnects when it breaks.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
@@ -263,11 +262,7 @@ struct RuntimeWatch {
 
 impl RuntimeWatch {
     /// Starts watching the current runtime until the returned sender is dropped.
-    fn begin(
-        slot: Weak<Slot>,
-        generation: u64,
-        listener: Arc<dyn Listener>,
-    ) -> oneshot::Sender<Infallible> {
+    fn begin(slot: Weak<Slot>, generation: u64, listener: Arc<dyn Listener>) -> oneshot::Sender<!> {
         let (sender, ended) = oneshot::channel();
         let watch = Self { slot, generation, listener };
         spawn(async move {

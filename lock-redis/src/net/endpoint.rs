@@ -1,6 +1,5 @@
 //! The target and credentials of new connections, either fixed or resolved each time.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use lock_core::connection::Secrets;
@@ -130,7 +129,7 @@ async fn connect(
     if client.get_connection_info().redis_settings().protocol() != ProtocolVersion::RESP2 {
         config = config.set_push_sender(move |push| {
             report(&push);
-            Ok::<_, Infallible>(())
+            Ok::<_, !>(())
         });
     }
     let opened = client.get_multiplexed_async_connection_with_config(&config).await;

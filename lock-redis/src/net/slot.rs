@@ -1,6 +1,5 @@
 //! The state of a connection across its reconnects.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Instant;
 
@@ -91,7 +90,7 @@ pub(super) struct State {
     /// The database of the last connection, if its server was checked.
     pub(super) database: Option<Database>,
     /// Dropped together with the connection. This ends the watch on its runtime.
-    pub(super) watched: Option<oneshot::Sender<Infallible>>,
+    pub(super) watched: Option<oneshot::Sender<!>>,
     /// The number of requests that have neither completed nor been abandoned.
     pub(super) in_flight: usize,
     /// When the previous connection was discarded for not responding.

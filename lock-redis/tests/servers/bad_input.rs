@@ -1,7 +1,6 @@
 //! Bad input is rejected in bounded time, with a message that explains the problem.
 
 use std::error::Error as _;
-use std::future::Future;
 use std::time::{Duration, Instant};
 
 use lock_core::registry::ProviderRegistry;

@@ -3,6 +3,7 @@
 //! A release always writes, and each write can cost the holder a race. A waiter that has only read
 //! the record has nothing to undo.
 
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::SeqCst};
 
 const UNUSED: u8 = 0;
@@ -20,14 +21,14 @@ pub(crate) struct Traces {
     has_released: AtomicBool,
 }
 
-/// An attempt that is in progress.
-pub(crate) struct Attempting<'a>(&'a Traces);
-
 impl Traces {
-    pub(crate) fn begin_attempt(&self) -> Attempting<'_> {
+    /// Records an attempt, which lasts until the result is dropped.
+    pub(crate) fn begin_attempt(&self) -> impl Sized {
         let next = |now| Some(if matches!(now, UNUSED | ENDED) { ATTEMPTING } else { OVERLAPPED });
         let _ = self.attempts.try_update(SeqCst, SeqCst, next);
-        Attempting(self)
+        DropGuard::new((), |()| {
+            let _ = self.attempts.compare_exchange(ATTEMPTING, ENDED, SeqCst, SeqCst);
+        })
     }
 
     pub(crate) fn record_write(&self) {
@@ -58,11 +59,5 @@ impl Traces {
     /// One that has made none says nothing, because another object may have.
     pub(crate) fn has_only_read(&self) -> bool {
         self.attempts.load(SeqCst) == ENDED && self.writes.load(SeqCst) == 0
-    }
-}
-
-impl Drop for Attempting<'_> {
-    fn drop(&mut self) {
-        let _ = self.0.attempts.compare_exchange(ATTEMPTING, ENDED, SeqCst, SeqCst);
     }
 }

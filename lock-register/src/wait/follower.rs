@@ -2,7 +2,6 @@
 //!
 //! It signals the waiters, and extends their places in the queue. It never grants the key.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -139,7 +138,7 @@ impl<R: Register> Follower<R> {
     }
 
     /// Keeps a watch open, if the store has them.
-    async fn keep_watching(&self, changes: Changes<R::Version>) -> Infallible {
+    async fn keep_watching(&self, changes: Changes<R::Version>) -> ! {
         let lock = &self.lock;
         let following = &self.lock.shared.following;
         let Some(store) = lock.register.as_watch() else { std::future::pending().await };

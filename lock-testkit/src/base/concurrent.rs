@@ -1,6 +1,6 @@
 //! Helpers that run futures concurrently or cancel them partway.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::panic::resume_unwind;
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
 //! `Store`: what a case of the client suite works with.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! `ClientSubject`: how the client suite starts a store, connects to it and injects faults.
 
 use std::fmt;
-use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! A misbehaving server on a free loopback port.
 
 use std::fmt;
+use std::mem::DropGuard;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -57,7 +58,11 @@ impl FakeServer {
                     continue;
                 };
                 accepting.fetch_add(1, Ordering::SeqCst);
-                tokio::spawn(serve(stream, behaviour, OpenGuard::begin(&opening)));
+                opening.fetch_add(1, Ordering::SeqCst);
+                let open = DropGuard::new(Arc::clone(&opening), |open| {
+                    open.fetch_sub(1, Ordering::SeqCst);
+                });
+                tokio::spawn(serve(stream, behaviour, open));
             }
         });
         Self { address, accepted, open, task }
@@ -85,24 +90,8 @@ impl Drop for FakeServer {
     }
 }
 
-/// Counts a connection as open until dropped.
-struct OpenGuard(Arc<AtomicUsize>);
-
-impl OpenGuard {
-    fn begin(count: &Arc<AtomicUsize>) -> Self {
-        count.fetch_add(1, Ordering::SeqCst);
-        Self(Arc::clone(count))
-    }
-}
-
-impl Drop for OpenGuard {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
-    }
-}
-
-/// Serves a connection until the client closes it.
-async fn serve(stream: TcpStream, behaviour: Behaviour, _open: OpenGuard) {
+/// Serves a connection until the client closes it, and then drops the guard that counts it.
+async fn serve(stream: TcpStream, behaviour: Behaviour, _open: impl Sized) {
     let (mut reading, mut writing) = stream.into_split();
     let bytes = match behaviour {
         Behaviour::Closes => return,

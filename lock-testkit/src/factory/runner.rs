@@ -1,6 +1,5 @@
 //! Runs one factory case on a fresh subject and runtime, with a timeout.
 
-use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};

@@ -6,7 +6,6 @@ pub(crate) mod setup;
 mod speed;
 mod watchdog;
 
-use std::future::Future;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

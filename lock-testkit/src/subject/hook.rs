@@ -1,6 +1,5 @@
 //! The hooks that a backend author provides, and the kinds of foreign data.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! The hooks of a `Subject`: actions on the store that the backend traits do not offer.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use lock_core::LockKey;

@@ -13,8 +13,8 @@ use crate::{
     toolchain::{ARM, Toolchain},
 };
 
-/// A version for which the standard library for Arm is available.
-const CROSS_COMPILER: &str = "1.94.0";
+/// The newest version for which conda-forge has the standard library for Arm.
+const FALLBACK_COMPILER: &str = "1.94.0";
 
 /// How many processes run the quickstart at once, and how often each of them takes the lock.
 const PROCESSES: usize = 3;
@@ -30,11 +30,9 @@ pub(crate) fn arm(redis: Command) -> Result<String> {
     program.write("src/main.rs", &manual::readme_program(&read("README.md")?)?)?;
     program.write("src/bin/quickstart.rs", &read("examples/quickstart.rs")?)?;
 
-    let toolchain = Toolchain::cross(CROSS_COMPILER, &[ARM])?;
-    let mut build = toolchain.cargo(&format!("build --ignore-rust-version --target {ARM}"))?;
+    let toolchain = Toolchain::cross(&[ARM], FALLBACK_COMPILER)?;
+    let mut build = toolchain.cargo(&format!("build --target {ARM}"))?;
     build.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
-    // `try_update` is unstable in that version.
-    build.env("RUSTC_BOOTSTRAP", "1").env("RUSTFLAGS", "-Zcrate-attr=feature(atomic_try_update)");
     build.current_dir(program.directory());
     run(build)?;
 
@@ -45,7 +43,10 @@ pub(crate) fn arm(redis: Command) -> Result<String> {
         manual::run_readme_program(emulated(&binaries.join("application")), &url)?;
         contend(&binaries.join("quickstart"), &url, &program.directory().join("output"))
     })?;
-    Ok(format!("{} contended grants on each of Redis and SQLite", PROCESSES * GRANTS_PER_PROCESS))
+
+    let grants = PROCESSES * GRANTS_PER_PROCESS;
+    let version = toolchain.version();
+    Ok(format!("{grants} contended grants on each of Redis and SQLite, with Rust {version}"))
 }
 
 fn emulated(binary: &Path) -> Command {

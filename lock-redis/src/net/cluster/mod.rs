@@ -4,7 +4,6 @@ mod announced;
 mod masters;
 
 use std::collections::HashSet;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -432,7 +431,7 @@ struct InFlight<'a> {
 impl InFlight<'_> {
     /// Looks for a new master while the request is still waiting, since a lingering renewal is not
     /// dropped at its timeout.
-    async fn watch(&self) -> Infallible {
+    async fn watch(&self) -> ! {
         sleep(LockClient::DEFAULT_REQUEST_TIMEOUT).await;
         self.record();
         std::future::pending().await
@@ -479,7 +478,7 @@ async fn connect(
     if let Some(listener) = listener {
         client = client.push_sender(move |push| {
             listener.on_push(&push);
-            Ok::<_, Infallible>(())
+            Ok::<_, !>(())
         });
     }
     let client = client.build().map_err(translate)?;

@@ -1,6 +1,5 @@
 //! Receives the events of one sentinel.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,7 +53,7 @@ impl Subscription {
             {
                 shared.handle_event(&message, &signal);
             }
-            Ok::<_, Infallible>(())
+            Ok::<_, !>(())
         });
 
         let opened = client.get_multiplexed_async_connection_with_config(&settings).await;

@@ -1,6 +1,6 @@
 //! Lease validity (G1) and the operations on a guard.
 
-use std::sync::Arc;
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -344,18 +344,11 @@ pub(crate) async fn g5_bw14_a_panic_in_run_reaches_the_caller_and_frees_the_key(
 
 /// When the lock is lost, `run` drops the work and reports the loss.
 pub(crate) async fn g2_bw14_run_drops_the_work_when_the_lock_is_lost(subject: &Subject) {
-    struct OnDrop(Arc<AtomicBool>);
-    impl Drop for OnDrop {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::SeqCst);
-        }
-    }
-
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     faults.next(Verb::Renew, 100_000, Fault::unavailable());
-    let dropped = Arc::new(AtomicBool::new(false));
-    let witness = OnDrop(Arc::clone(&dropped));
+    let dropped = AtomicBool::new(false);
+    let witness = DropGuard::new((), |()| dropped.store(true, Ordering::SeqCst));
 
     let started = subject.clock().now();
     let running = client.lock(&key).ttl(subject.units(4)).run(|_| async move {

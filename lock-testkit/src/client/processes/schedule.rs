@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout, reason = "the case reports what it measures")]
 
 use std::collections::{HashMap, HashSet};
+use std::mem::DropGuard;
 use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
@@ -114,7 +115,7 @@ pub(super) async fn replica(
             let began = locks.clock().now();
             let until = lease.held_until();
             log.write(&[BEGAN, occurrence, nanos(began), until.map_or(0, nanos)]);
-            let _working = Working { log, occurrence };
+            let _working = DropGuard::new((), |()| log.write(&[STOPPED, occurrence, now(), 0]));
             tokio::time::sleep(ms(fastrand::u64(20..60))).await;
             log.write(&[COMPLETED, occurrence, now(), 0]);
             Ok::<_, Error>(began)
@@ -133,17 +134,6 @@ pub(super) async fn replica(
 
         log.write(&[event, occurrence, now(), until]);
         occurrences.start += 1;
-    }
-}
-
-struct Working<'a> {
-    log: &'a Log,
-    occurrence: u64,
-}
-
-impl Drop for Working<'_> {
-    fn drop(&mut self) {
-        self.log.write(&[STOPPED, self.occurrence, now(), 0]);
     }
 }
 
