@@ -122,11 +122,7 @@ impl LockClient {
         K: TryInto<LockKey>,
         Error: From<K::Error>,
     {
-        self.describe(key.try_into().map_err(Error::from), Ok(Mode::Exclusive))
-    }
-
-    fn describe(&self, key: Result<LockKey>, mode: Result<Mode>) -> Acquire {
-        Acquire::new(self, key, mode)
+        Acquire::new(self, key.try_into().map_err(Error::from), Ok(Mode::Exclusive))
     }
 
     /// Returns a builder for acquiring one of the `limit` permits of the semaphore named `key`.
@@ -174,7 +170,7 @@ impl LockClient {
         Error: From<K::Error>,
     {
         let mode = Limit::new(limit).map(|of| Mode::Permit { of });
-        self.describe(key.try_into().map_err(Error::from), mode)
+        Acquire::new(self, key.try_into().map_err(Error::from), mode)
     }
 
     /// Takes over a lock that was [detached](LockGuard::detach) in this or another process.

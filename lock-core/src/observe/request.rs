@@ -52,7 +52,9 @@ impl RequestOutcome {
 
 /// A backend response that maps to a [`RequestOutcome`].
 pub(crate) trait Response {
-    fn outcome(&self) -> RequestOutcome;
+    fn outcome(&self) -> RequestOutcome {
+        RequestOutcome::Answered
+    }
 }
 
 impl Response for Attempt {
@@ -103,26 +105,10 @@ impl Response for Transfer {
     }
 }
 
-impl Response for Subscription {
-    fn outcome(&self) -> RequestOutcome {
-        RequestOutcome::Answered
-    }
-}
+impl Response for Subscription {}
 
-impl Response for Occupancy {
-    fn outcome(&self) -> RequestOutcome {
-        RequestOutcome::Answered
-    }
-}
+impl Response for Occupancy {}
 
-impl Response for ValueSnapshot {
-    fn outcome(&self) -> RequestOutcome {
-        RequestOutcome::Answered
-    }
-}
+impl Response for ValueSnapshot {}
 
-impl Response for ValueWrite {
-    fn outcome(&self) -> RequestOutcome {
-        RequestOutcome::Answered
-    }
-}
+impl Response for ValueWrite {}

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
 /// What the server does with each connection.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,7 @@ pub(super) struct FakeServer {
     address: SocketAddr,
     accepted: Arc<AtomicUsize>,
     open: Arc<AtomicUsize>,
-    task: JoinHandle<()>,
+    _task: JoinSet<()>,
 }
 
 impl FakeServer {
@@ -49,7 +49,8 @@ impl FakeServer {
         let accepting = Arc::clone(&accepted);
         let opening = Arc::clone(&open);
 
-        let task = tokio::spawn(async move {
+        let mut task = JoinSet::new();
+        task.spawn(async move {
             loop {
                 let Ok((stream, _)) = listener.accept().await else {
                     // The error affects a single connection, or is a temporary shortage of
@@ -65,7 +66,7 @@ impl FakeServer {
                 tokio::spawn(serve(stream, behaviour, open));
             }
         });
-        Self { address, accepted, open, task }
+        Self { address, accepted, open, _task: task }
     }
 
     /// Returns the address as `host:port`.
@@ -81,12 +82,6 @@ impl FakeServer {
     /// Returns how many connections the client has not closed yet.
     pub(super) fn open(&self) -> usize {
         self.open.load(Ordering::SeqCst)
-    }
-}
-
-impl Drop for FakeServer {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

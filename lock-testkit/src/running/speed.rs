@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use lock_core::__private::locked;
-use tokio::task::AbortHandle;
+use tokio::task::JoinSet;
 
 use crate::subject::Subject;
 
@@ -80,7 +80,8 @@ pub(super) async fn measured(subject: &Subject) -> Duration {
 /// Measures how late timers fire, which shows how loaded the machine is.
 pub(super) struct Lateness {
     worst: Arc<AtomicU64>,
-    task: AbortHandle,
+    /// Aborts the task when it is dropped.
+    _task: JoinSet<()>,
 }
 
 impl Lateness {
@@ -89,7 +90,8 @@ impl Lateness {
     pub(super) fn watch() -> Self {
         let worst = Arc::new(AtomicU64::new(0));
         let seen = Arc::clone(&worst);
-        let task = tokio::spawn(async move {
+        let mut task = JoinSet::new();
+        task.spawn(async move {
             loop {
                 let before = Instant::now();
                 tokio::time::sleep(Self::TICK).await;
@@ -98,16 +100,10 @@ impl Lateness {
                 seen.fetch_max(late, Ordering::Relaxed);
             }
         });
-        Self { worst, task: task.abort_handle() }
+        Self { worst, _task: task }
     }
 
     pub(super) fn worst(&self) -> Duration {
         Duration::from_millis(self.worst.load(Ordering::Relaxed))
-    }
-}
-
-impl Drop for Lateness {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }

@@ -1,16 +1,14 @@
 //! Mutual exclusion (E1) and repeated attempts by the same owner (E2).
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::{Attempt, Claim, Ttl};
+use lock_core::backend::{Attempt, Claim, Mode, Ttl};
 use lock_core::{Capability, LockKey, Metadata, OwnerToken};
 
 use crate::cases::support::{
-    expect_held, expect_holder, expect_lost, expect_same, grant, release, renew_with,
+    contend, expect_held, expect_holder, expect_lost, expect_same, grant, release, renew_with,
 };
 use crate::subject::Subject;
-use crate::tracking::history::History;
 
 /// The first of two owners is granted the key, and the second is told how long the lease has left.
 pub(crate) async fn e1_one_of_two_owners_is_granted(subject: &Subject) {
@@ -109,36 +107,9 @@ pub(crate) async fn e1_a_refused_attempt_changes_nothing(subject: &Subject) {
 
 /// Sixteen competing workers never hold the key concurrently, and each grant has a greater token.
 pub(crate) async fn e1_f1_holds_of_16_workers_never_overlap_and_tokens_grow(subject: &Subject) {
-    let key = subject.key("k");
-    let history = Arc::new(History::new());
-
-    let workers: Vec<_> = (0..16)
-        .map(|_| {
-            // Use one client each, because waiters that share a client queue locally.
-            let client = subject.client();
-            let history = Arc::clone(&history);
-            let key = key.clone();
-            tokio::spawn(async move {
-                for _ in 0..8 {
-                    let guard = client.lock(&key).wait_forever().acquire().await.unwrap();
-                    let from = client.clock().now();
-                    client.clock().sleep_until(from.after(Duration::from_millis(1))).await;
-                    history.held(&key, from, client.clock().now(), guard.fencing_token());
-                    guard.release().await.unwrap();
-                }
-            })
-        })
-        .collect();
-    for worker in workers {
-        worker.await.unwrap();
-    }
-
-    subject.assert_consistent(&history);
-    assert_eq!(
-        history.len(),
-        16 * 8,
-        "guarantee W2: every worker should complete all of its acquisitions"
-    );
+    // Use one client each, because waiters that share a client queue locally.
+    let workers = (0..16).map(|_| (subject.client(), Mode::Exclusive));
+    contend(subject, workers.collect(), 8).await;
 }
 
 /// An owner that repeats its attempt gets the same grant, which makes retries safe.

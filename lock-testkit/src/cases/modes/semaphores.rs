@@ -1,14 +1,12 @@
 //! Clients that share a semaphore (P1, P3).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::{Limit, Mode};
-use lock_core::{Capability, LockClient, LockKey};
+use lock_core::{Capability, LockClient};
 
-use crate::cases::support::poll_and_drop;
+use crate::cases::support::{contend, poll_and_drop};
 use crate::subject::Subject;
-use crate::tracking::history::History;
 
 /// Twelve workers on four clients share three permits. At most three run concurrently, each with a
 /// different seat.
@@ -17,48 +15,10 @@ pub(crate) async fn p1_p3_bm10_holds_of_a_semaphore_never_exceed_its_limit(subje
         return;
     }
 
-    let key = subject.key("k");
-    let history = Arc::new(History::new());
-    let seats = Arc::new(History::new());
     let clients: Vec<_> = (0..4).map(|_| subject.client()).collect();
-
-    let workers: Vec<_> = (0..12)
-        .map(|number| {
-            let client = clients[number % 4].clone();
-            let key = key.clone();
-            let history = Arc::clone(&history);
-            let seats = Arc::clone(&seats);
-            tokio::spawn(async move {
-                for _ in 0..6 {
-                    let acquire = client.semaphore(&key, 3).wait_forever();
-                    let guard = acquire.acquire().await.unwrap();
-                    let from = client.clock().now();
-                    client.clock().sleep_until(from.after(Duration::from_millis(1))).await;
-                    let until = client.clock().now();
-
-                    let token = guard.fencing_token();
-                    let mode = Mode::Permit { of: Limit::new(3).unwrap() };
-                    history.held_as(mode, &key, from, until, token);
-
-                    // Each seat must behave like an exclusive lock.
-                    let seat = LockKey::new(format!("seat {}", guard.seat().unwrap())).unwrap();
-                    seats.held(&seat, from, until, token);
-                    guard.release().await.unwrap();
-                }
-            })
-        })
-        .collect();
-    for worker in workers {
-        worker.await.unwrap();
-    }
-
-    subject.assert_consistent(&history);
-    subject.assert_consistent(&seats);
-    assert_eq!(
-        history.len(),
-        12 * 6,
-        "guarantee W2: every worker should complete all of its acquisitions"
-    );
+    let mode = Mode::Permit { of: Limit::new(3).unwrap() };
+    let workers = (0..12).map(|number| (clients[number % 4].clone(), mode));
+    contend(subject, workers.collect(), 6).await;
 }
 
 /// Wherever an acquisition is cancelled, every permit stays available.

@@ -1,17 +1,13 @@
 //! Shared locks: compatibility with writers (M1), independent leases (M2), and no upgrades (M4).
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use lock_core::backend::{Attempt, Mode};
 use lock_core::{Capability, FencingToken};
 
 use crate::cases::support::{
-    each, expect_held, expect_lost, expect_not_held, expect_same, expect_undone, grant, release,
-    renew, renew_for, renew_with,
+    contend, each, expect_held, expect_lost, expect_not_held, expect_same, expect_undone, grant,
+    release, renew, renew_for, renew_with,
 };
 use crate::subject::Subject;
-use crate::tracking::history::History;
 
 /// Three readers hold a key together. A writer waits for the last of them, and readers wait for the
 /// writer.
@@ -76,39 +72,9 @@ pub(crate) async fn m1_f1_holds_of_readers_and_writers_never_conflict(subject: &
         return;
     }
 
-    let key = subject.key("k");
-    let history = Arc::new(History::new());
-
-    let workers: Vec<_> = (0..12)
-        .map(|number| {
-            let client = subject.client();
-            let history = Arc::clone(&history);
-            let key = key.clone();
-            let mode = if number % 3 == 0 { Mode::Exclusive } else { Mode::Shared };
-            tokio::spawn(async move {
-                for _ in 0..8 {
-                    let acquire = client.lock(&key).wait_forever();
-                    let acquire = if mode == Mode::Shared { acquire.shared() } else { acquire };
-                    let guard = acquire.acquire().await.unwrap();
-                    let from = client.clock().now();
-                    client.clock().sleep_until(from.after(Duration::from_millis(1))).await;
-                    let until = client.clock().now();
-                    history.held_as(mode, &key, from, until, guard.fencing_token());
-                    guard.release().await.unwrap();
-                }
-            })
-        })
-        .collect();
-    for worker in workers {
-        worker.await.unwrap();
-    }
-
-    subject.assert_consistent(&history);
-    assert_eq!(
-        history.len(),
-        12 * 8,
-        "guarantee W2: every worker should complete all of its acquisitions"
-    );
+    let modes = [Mode::Exclusive, Mode::Shared, Mode::Shared].repeat(4);
+    let workers = modes.into_iter().map(|mode| (subject.client(), mode));
+    contend(subject, workers.collect(), 8).await;
 }
 
 /// A dead reader expires after its own TTL, even while another reader keeps renewing.
