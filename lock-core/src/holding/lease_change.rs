@@ -1,5 +1,6 @@
 //! Keeping the renewals and the release of one lock from overlapping.
 
+use std::mem::DropGuard;
 use std::time::Duration;
 
 use super::hold::Hold;
@@ -39,31 +40,24 @@ impl Drop for LeaseChange<'_> {
     }
 }
 
-/// Makes a release wait while a renewal's request is polled for the first time (guarantee G4).
+/// Makes a release wait until the result is dropped, which a renewal does after the first poll of
+/// its request (guarantee G4). Returns `None` if no renewal may start any more.
 ///
 /// A renewal gives up its [`LeaseChange`] and cancels its request as soon as the hold ends. If the
 /// request runs on another thread, that may be too late to stop it.
-pub(super) struct RenewalStart<'a>(&'a Hold);
-
-impl<'a> RenewalStart<'a> {
-    /// Returns `None` if no renewal may start any more.
-    pub(super) fn begin(hold: &'a Hold) -> Option<Self> {
-        let mut state = hold.state();
-        if !state.may_renew() {
-            return None;
-        }
-        state.starting += 1;
-        Some(Self(hold))
+pub(super) fn start_renewal(hold: &Hold) -> Option<impl Sized> {
+    let mut state = hold.state();
+    if !state.may_renew() {
+        return None;
     }
-}
+    state.starting += 1;
 
-impl Drop for RenewalStart<'_> {
-    fn drop(&mut self) {
-        let mut state = self.0.state();
+    Some(DropGuard::new((), |()| {
+        let mut state = hold.state();
         state.starting -= 1;
         if state.over.is_some() {
             drop(state);
-            self.0.changed.notify_waiters();
+            hold.changed.notify_waiters();
         }
-    }
+    }))
 }

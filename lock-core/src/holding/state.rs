@@ -37,7 +37,7 @@ pub(super) struct HoldState {
     pub(super) bypasses: u8,
     /// A [`LeaseChange`](super::lease_change::LeaseChange) exists.
     pub(super) busy: bool,
-    /// How many [`RenewalStart`](super::lease_change::RenewalStart)s exist.
+    /// How many guards from [`start_renewal`](super::lease_change::start_renewal) exist.
     pub(super) starting: u16,
     /// The lease is renewed in the background.
     pub(super) auto_renewing: bool,

@@ -4,6 +4,7 @@
 //! more often those requests would overlap, and each overlap would open another connection.
 
 use std::collections::HashMap;
+use std::mem::DropGuard;
 use std::sync::{Arc, Mutex};
 
 use lock_core::__private::locked;
@@ -19,16 +20,10 @@ pub(super) struct Waiters {
     freed: Notify,
 }
 
-/// The turn of one request. It must be kept until the server responds, even after a timeout.
-pub(super) struct Turn {
-    waiters: Arc<Waiters>,
-    row: String,
-    expires: Instant,
-}
-
 impl Waiters {
-    /// Waits until the row's previous request has ended, or must have been lost.
-    pub(super) async fn take_turn(self: &Arc<Self>, row: &str) -> Turn {
+    /// Waits until the row's previous request has ended, or must have been lost. The result is
+    /// this request's turn, and must be kept until the server responds, even after a timeout.
+    pub(super) async fn take_turn(self: &Arc<Self>, row: &str) -> impl Sized + use<> {
         loop {
             // Created first, so that it sees a turn that ends right after the check.
             let freed = self.freed.notified();
@@ -39,7 +34,7 @@ impl Waiters {
         }
     }
 
-    fn try_take_turn(self: &Arc<Self>, row: &str) -> Result<Turn, Instant> {
+    fn try_take_turn(self: &Arc<Self>, row: &str) -> Result<impl Sized + use<>, Instant> {
         let now = Instant::now();
         let mut busy = locked(&self.busy);
         if let Some(&expires) = busy.get(row).filter(|expires| now < **expires) {
@@ -47,18 +42,16 @@ impl Waiters {
         }
         let expires = now + SERVER_TIMEOUT;
         busy.insert(row.to_owned(), expires);
-        Ok(Turn { waiters: Arc::clone(self), row: row.to_owned(), expires })
-    }
-}
 
-impl Drop for Turn {
-    fn drop(&mut self) {
-        let mut busy = locked(&self.waiters.busy);
-        if busy.get(&self.row) == Some(&self.expires) {
-            busy.remove(&self.row);
-        }
-        drop(busy);
-        self.waiters.freed.notify_waiters();
+        let row = row.to_owned();
+        Ok(DropGuard::new(Arc::clone(self), move |waiters| {
+            let mut busy = locked(&waiters.busy);
+            if busy.get(&row) == Some(&expires) {
+                busy.remove(&row);
+            }
+            drop(busy);
+            waiters.freed.notify_waiters();
+        }))
     }
 }
 

@@ -7,7 +7,7 @@ use super::interval::{After, next_due};
 use crate::backend::{Grant, Renewal};
 use crate::error::{Effect, Error, Partial, Result};
 use crate::holding::hold::Hold;
-use crate::holding::lease_change::RenewalStart;
+use crate::holding::lease_change::start_renewal;
 use crate::holding::state::{ColdState, HoldState};
 use crate::holding::validity::{Sent, Validity};
 use crate::loss::Loss;
@@ -42,7 +42,7 @@ impl<'a> RenewalInFlight<'a> {
 
     /// Sends a renewal by itself, and records the response.
     pub(super) async fn alone(hold: Arc<Hold>, ttl: Ttl) -> Result<Renewal> {
-        let mut start = Some(RenewalStart::begin(&hold).ok_or_else(|| hold.lost_error())?);
+        let mut start = Some(start_renewal(&hold).ok_or_else(|| hold.lost_error())?);
         let renewal = RenewalInFlight::begin(&hold, ttl);
         let mut request = (*hold.bound.lock).renew(ttl);
         let response = poll_fn(move |context| {
