@@ -1,5 +1,6 @@
 //! Acquisitions and releases that share a transaction.
 
+use std::assert_matches;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
@@ -134,7 +135,7 @@ async fn batch_of_releases_wakes_the_waiter_of_every_key() {
         let queue = waiter.as_queue().unwrap();
         let subscription = queue.subscribe().await.unwrap();
         let attempt = when_available(async || queue.try_acquire_or_enqueue().await).await;
-        assert!(matches!(attempt, Attempt::Held(_)), "{attempt:?}");
+        assert_matches!(attempt, Attempt::Held(_));
         (waiter, subscription)
     }))
     .await;
@@ -142,9 +143,9 @@ async fn batch_of_releases_wakes_the_waiter_of_every_key() {
     when_available(async || apply(&store, BatchOperation::Release, &claims).await).await;
     for (waiter, mut subscription) in waiters {
         let signal = tokio::time::timeout(TIMEOUT, subscription.next()).await;
-        assert!(matches!(signal, Ok(Some(_))), "{signal:?}");
+        assert_matches!(signal, Ok(Some(_)));
         let enqueue = async || waiter.as_queue().unwrap().try_acquire_or_enqueue().await;
-        assert!(matches!(when_available(enqueue).await, Attempt::Granted(_)));
+        assert_matches!(when_available(enqueue).await, Attempt::Granted(_));
     }
 }
 

@@ -1,5 +1,7 @@
 //! Endpoints that belong to different clusters, as after a member has lost its data.
 
+use std::assert_matches;
+
 use lock_core::backend::{Attempt, Renewal};
 use lock_core::{Error, LockProvider as _};
 use lock_etcd::EtcdProvider;
@@ -17,7 +19,7 @@ async fn new_client_joins_the_cluster_that_most_endpoints_belong_to() {
     let ports = [&wiped.members[0], &cluster.members[1], &cluster.members[2]].map(|one| one.port);
     let _held = grant(&provider(&ports[1..], &prefix).await, "k").await;
     let rival = provider(&ports, &prefix).await.lock(claim("k"));
-    assert!(matches!(attempt(&*rival).await, Attempt::Held(_)));
+    assert_matches!(attempt(&*rival).await, Attempt::Held(_));
 
     let tied = [ports[0], ports[1]];
     until("both clusters respond", async || {

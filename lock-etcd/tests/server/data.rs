@@ -1,5 +1,6 @@
 //! A full quota, lost and restored data, and large listings.
 
+use std::assert_matches;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
@@ -138,7 +139,7 @@ async fn listing_spans_pages_and_skips_other_keys() {
     for (key, holders) in &expected {
         for _ in 0..*holders {
             let reader = store.lock(claim(key).with_mode(Mode::Shared));
-            assert!(matches!(attempt(&*reader).await, Attempt::Granted(_)));
+            assert_matches!(attempt(&*reader).await, Attempt::Granted(_));
         }
     }
     Admin::new(port).replace(&format!("{prefix}settings/"), "not a lock", None);

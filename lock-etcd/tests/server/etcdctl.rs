@@ -1,5 +1,7 @@
 //! Sharing a lock with `etcdctl lock`, and an election with `etcdctl elect`.
 
+use std::assert_matches;
+
 use lock_core::backend::{Attempt, Renewal};
 use lock_core::{LockClient, LockProvider as _};
 use lock_harness::etcd::Cluster;
@@ -53,7 +55,7 @@ async fn etcdctl_and_our_locks_take_turns() {
 
     release(&*ours).await;
     let refused = attempt(&*store.lock(claim("job"))).await;
-    assert!(matches!(refused, Attempt::Held(busy) if busy.foreign), "{refused:?}");
+    assert_matches!(refused, Attempt::Held(busy) if busy.foreign);
     until("`etcdctl` holds the lock", async || theirs.holds(&name)).await;
 
     let locks = LockClient::builder(store).request_timeout(TIMEOUT).unavailable_after(TIMEOUT);
@@ -77,7 +79,7 @@ async fn name_with_slashes_is_shared_through_the_prefix() {
 
     let store = provider(&[port], &format!("{root}apis/v0/")).await;
     let refused = attempt(&*store.lock(claim("core"))).await;
-    assert!(matches!(refused, Attempt::Held(busy) if busy.foreign), "{refused:?}");
+    assert_matches!(refused, Attempt::Held(busy) if busy.foreign);
 
     // In the key, the slashes are escaped, so this is another lock.
     grant(&provider(&[port], &root).await, "apis/v0/core").await;
@@ -134,5 +136,5 @@ async fn leased_key_of_a_service_is_named_and_a_leased_lock_is_not_called_endles
     let queue = lock.as_queue().unwrap();
     let _subscription = queue.subscribe().await.unwrap();
     let refusal = when_available(async || queue.try_acquire_or_enqueue().await).await;
-    assert!(matches!(refusal, Attempt::Held(busy) if busy.foreign && busy.remaining.is_some()));
+    assert_matches!(refusal, Attempt::Held(busy) if busy.foreign && busy.remaining.is_some());
 }

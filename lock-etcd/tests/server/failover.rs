@@ -1,5 +1,6 @@
 //! Leader changes, and members that fail.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::backend::{Attempt, Renewal, limited};
@@ -83,7 +84,7 @@ async fn lock_survives_a_leader_that_is_isolated_frozen_or_killed() {
 
         assert_eq!(renew_in_time(&*lock).await, Renewal::Renewed(granted), "{fault}");
         let refused = attempt(&*store.lock(claim(fault))).await;
-        assert!(matches!(refused, Attempt::Held(_)), "{fault}: {refused:?}");
+        assert_matches!(refused, Attempt::Held(_), "{fault}: {refused:?}");
         assert!(grant(&store, &format!("after {fault}")).await.1.fencing > granted.fencing);
 
         match fault {

@@ -1,5 +1,6 @@
 //! Leases that are no longer needed.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use lock_core::LockProvider as _;
@@ -17,7 +18,7 @@ async fn short_lease_is_revoked_long_before_it_would_expire() {
     let ttl = Duration::from_secs(60);
     let start = Instant::now();
     let lock = store.lock(Claim::mint("k", ttl).unwrap());
-    assert!(matches!(attempt(&*lock).await, Attempt::Granted(_)));
+    assert_matches!(attempt(&*lock).await, Attempt::Granted(_));
     let lease = admin.key(&format!("{PREFIX}k/")).lease;
     release(&*lock).await;
     until("the lease is gone", async || !admin.leases().contains(&lease)).await;
@@ -47,7 +48,7 @@ async fn long_leases_are_revoked_before_a_request_returns() {
             assert!(!is_fast || left == 0, "{left} leases were left behind");
         };
         let start = Instant::now();
-        assert!(matches!(attempt(&*store.lock(claim(&key))).await, Attempt::Held(_)));
+        assert_matches!(attempt(&*store.lock(claim(&key))).await, Attempt::Held(_));
         check(start, &expected);
 
         let start = Instant::now();

@@ -1,5 +1,6 @@
 //! Requests and watches whose connection fails at an awkward moment.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -52,7 +53,7 @@ async fn lost_write_is_not_resent_and_a_release_revokes_its_lease() {
 
         let stray = admin.leases().into_iter().find(|lease| !earlier.contains(lease)).unwrap();
         if is_repeated {
-            assert!(matches!(attempt(&*lock).await, Attempt::Granted(_)));
+            assert_matches!(attempt(&*lock).await, Attempt::Granted(_));
             release(&*lock).await;
         } else {
             assert_eq!(when_available(async || lock.release().await).await, Release::NotHeld);
@@ -98,7 +99,7 @@ async fn waiter_hears_of_a_release_that_was_compacted_while_it_was_disconnected(
     let queue = waiter.as_queue().unwrap();
     let enqueue = async || queue.try_acquire_or_enqueue().await;
     let mut subscription = queue.subscribe().await.unwrap();
-    assert!(matches!(when_available(enqueue).await, Attempt::Held(_)));
+    assert_matches!(when_available(enqueue).await, Attempt::Held(_));
 
     proxy.refuse(true);
     release(&*holder).await;
@@ -107,8 +108,8 @@ async fn waiter_hears_of_a_release_that_was_compacted_while_it_was_disconnected(
     proxy.refuse(false);
 
     let signal = tokio::time::timeout(TIMEOUT, subscription.next()).await;
-    assert!(matches!(signal, Ok(Some(_))), "{signal:?}");
-    assert!(matches!(when_available(enqueue).await, Attempt::Granted(_)));
+    assert_matches!(signal, Ok(Some(_)));
+    assert_matches!(when_available(enqueue).await, Attempt::Granted(_));
 }
 
 /// Proxies and older versions of etcd allow 100 to 250 calls, and each awaited lock needs a watch.

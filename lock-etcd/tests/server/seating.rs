@@ -1,5 +1,6 @@
 //! Permits of one provider that take their seats in one transaction.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -96,7 +97,7 @@ async fn waiter_does_not_take_a_seat_that_another_has_taken_since_its_view() {
         let queue = waiter.as_queue().unwrap();
         subscriptions.push(queue.subscribe().await.unwrap());
         let attempt = when_available(async || queue.try_acquire_or_enqueue().await).await;
-        assert!(matches!(attempt, Attempt::Held(_)), "{attempt:?}");
+        assert_matches!(attempt, Attempt::Held(_));
     }
 
     // The first waiter sees only seat 1 become free. The second leaves it seat 0, and takes seat 1.

@@ -1,5 +1,7 @@
 //! Waiters that lose their place, do not respond, or run on another runtime.
 
+use std::assert_matches;
+
 use lock_core::LockProvider as _;
 use lock_core::backend::Attempt;
 use lock_harness::etcd::Cluster;
@@ -44,7 +46,7 @@ async fn waiter_that_lost_its_place_joins_again_and_is_not_granted() {
         let mut place = None;
         until("the waiter has a place", async || {
             let attempt = when_available(async || queue.try_acquire_or_enqueue().await).await;
-            assert!(matches!(attempt, Attempt::Held(_)), "{attempt:?}");
+            assert_matches!(attempt, Attempt::Held(_));
             place = admin.keys(&prefix).into_iter().find(|key| key.value.contains(" waiting "));
             place.is_some()
         })

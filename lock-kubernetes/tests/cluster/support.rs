@@ -1,5 +1,6 @@
 //! A namespace for each test, and clients whose requests a test can intercept.
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -141,7 +142,7 @@ impl Namespace {
     /// Returns a key's Lease, or null.
     pub(crate) async fn lease(&self, key: &str) -> Value {
         let (code, lease) = self.request(Method::GET, &self.path(key), Value::Null).await;
-        assert!(matches!(code, 200 | 404), "{lease}");
+        assert_matches!(code, 200 | 404, "{lease}");
         if code == 200 { lease } else { Value::Null }
     }
 

@@ -4,6 +4,7 @@
 
 mod bridge;
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Mutex;
@@ -216,10 +217,8 @@ async fn recipe_names_beyond_the_limit_share_a_label_and_one_warning() {
 
     let log = String::from_utf8(LOG.lock().unwrap().clone()).unwrap();
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("no gauges")).collect();
-    assert!(
-        matches!(*warnings, [one] if one.contains("WARN") && one.contains("payment/500")),
-        "{log}"
-    );
+    assert_matches!(*warnings, [one] if one.contains("WARN") && one.contains("payment/500"),
+        "{log}");
 }
 
 #[tokio::test]

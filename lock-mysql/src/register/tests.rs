@@ -1,5 +1,6 @@
 //! Tests of the register against a real server.
 
+use std::assert_matches;
 use std::sync::{Barrier, LazyLock, mpsc};
 
 use lock_harness::mysql::Server;
@@ -157,7 +158,7 @@ fn exclusive_updates_of_different_keys_do_not_conflict() {
     std::thread::scope(|scope| {
         for client in ["gap-1", "gap-2"].map(|name| scope.spawn(move || update_twice(name))) {
             let outcomes = client.join().unwrap();
-            assert!(matches!(outcomes, [Ok(true), Ok(true)]), "{outcomes:?}");
+            assert_matches!(outcomes, [Ok(true), Ok(true)]);
         }
     });
 }

@@ -1,5 +1,6 @@
 //! Rows and tables that another session has locked.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::LockProvider as _;
@@ -89,16 +90,13 @@ async fn batch_renewal_skips_locked_rows() {
     let claims = ["batch-0", "batch-1", "batch-2"]
         .map(|key| Claim::mint(key, Duration::from_secs(600)).unwrap());
     for claim in &claims {
-        assert!(matches!(
-            provider.lock(claim.clone()).try_acquire().await,
-            Ok(Attempt::Granted(_))
-        ));
+        assert_matches!(provider.lock(claim.clone()).try_acquire().await, Ok(Attempt::Granted(_)));
     }
     let mut operator = Conn::new(server.opts()).await.unwrap();
     operator.query_drop("BEGIN; DELETE FROM lock_records WHERE name = 'batch-1'").await.unwrap();
     let grants = provider.as_renew_batch().unwrap().renew_batch(&claims).await.unwrap();
     operator.query_drop("ROLLBACK").await.unwrap();
-    assert!(matches!(grants[..], [Some(_), None, Some(_)]), "{grants:?}");
+    assert_matches!(grants[..], [Some(_), None, Some(_)]);
 }
 
 /// Covers T4.
@@ -118,12 +116,9 @@ async fn coalesced_batch_skips_locked_rows_and_creates_missing_ones() {
         ];
         let responses = store.as_batch().unwrap().apply_batch(&batch).await.unwrap();
         operator.query_drop("ROLLBACK").await.unwrap();
-        assert!(
-            matches!(
-                responses[..],
-                [None, Some(BatchResponse::Granted(_)), Some(BatchResponse::Released)]
-            ),
-            "{responses:?}"
+        assert_matches!(
+            responses[..],
+            [None, Some(BatchResponse::Granted(_)), Some(BatchResponse::Released)]
         );
     }
 }
@@ -137,7 +132,7 @@ async fn locked_gap_does_not_fail_the_rest_of_a_coalesced_batch() {
     operator.query_drop("BEGIN; DELETE FROM lock_records WHERE name = 'missing'").await.unwrap();
     let batch = ["blocked", "new"].map(|key| BatchOperation::Acquire(claim(key)));
     let responses = store.as_batch().unwrap().apply_batch(&batch).await.unwrap();
-    assert!(matches!(responses[..], [Some(BatchResponse::Granted(_)), None]), "{responses:?}");
+    assert_matches!(responses[..], [Some(BatchResponse::Granted(_)), None]);
 }
 
 /// Sessions that wait to insert the same row deadlock if the one ahead of them rolls back.

@@ -1,5 +1,6 @@
 //! Clients follow the primary, and never trust a read-only server.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::backend::{BatchOperation, Renewal, Ttl};
@@ -84,7 +85,7 @@ async fn lagging_replica_cannot_report_a_loss() {
         assert!(lock.renew(ttl).await.is_err());
         assert_read_only("a holder", lock.renew(ttl).await);
         address.redirect(primary.port);
-        assert!(matches!(lock.renew(ttl).await, Ok(Renewal::Renewed(_))));
+        assert_matches!(lock.renew(ttl).await, Ok(Renewal::Renewed(_)));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Waiters do not wait in the server for a locked row, unless it lacks `NOWAIT`.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
@@ -36,7 +37,7 @@ fn proxy(server: &Server, action: fn() -> Action) -> (Proxy, Arc<[AtomicUsize; 2
 
 async fn add_reader(store: &MysqlProvider, key: &str) {
     let attempt = store.lock(claim(key).with_mode(Mode::Shared)).try_acquire().await;
-    assert!(matches!(attempt, Ok(Attempt::Granted(_))), "{attempt:?}");
+    assert_matches!(attempt, Ok(Attempt::Granted(_)));
 }
 
 /// Covers M2.

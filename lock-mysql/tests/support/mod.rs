@@ -2,6 +2,7 @@
 
 #![allow(dead_code, reason = "each test target uses different helpers")]
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,6 +71,6 @@ pub(crate) fn claim(key: &str) -> Claim {
 /// Acquires a free key, without the client's timeouts and retries.
 pub(crate) async fn grant(store: &MysqlProvider, key: &str) -> Arc<dyn Lock> {
     let lock = store.lock(claim(key));
-    assert!(matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_)), "{key}");
+    assert_matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_), "{key}");
     lock
 }

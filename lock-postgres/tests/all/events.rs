@@ -2,6 +2,7 @@
 
 #![allow(clippy::print_stdout, reason = "the tests report what they measure")]
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use lock_core::backend::{Attempt, Claim, Renewal, Ttl};
@@ -61,7 +62,7 @@ async fn renewals_share_the_reserve_connections() {
     let claims = (0..12).map(|number| Claim::mint(format!("account/{number}"), ttl).unwrap());
     let locks: Vec<_> = claims.map(|claim| store.lock(claim)).collect();
     for lock in &locks {
-        assert!(matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_)));
+        assert_matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_));
     }
     let _taken = pool.get().await.unwrap();
     let mut renewals = JoinSet::new();

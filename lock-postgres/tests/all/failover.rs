@@ -1,5 +1,6 @@
 //! Standbys that take over from a primary while locks are held.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crate::support::{Admin as _, connect, inspected, patient, released, renewed, soon, until};
@@ -115,7 +116,7 @@ async fn holder_learns_that_a_promoted_standby_lacks_its_grant() {
     assert!(late.is_held());
     pair.promote().await;
     let loss = soon(late.lost()).await;
-    assert!(matches!(loss, Some(Loss::NotYours)), "{loss:?}");
+    assert_matches!(loss, Some(Loss::NotYours));
     let next = soon(others.lock("late").wait_forever().acquire()).await.unwrap();
     assert!(next.fencing_token() > late.fencing_token());
     released(next).await;

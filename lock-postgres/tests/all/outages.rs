@@ -1,5 +1,6 @@
 //! Servers that restart, crash, freeze, fail or lose sessions while locks are held.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -160,7 +161,7 @@ async fn late_requests_lock_nothing_after_a_long_freeze() {
         assert!(attempt.unwrap().unwrap_err().is_unavailable());
     }
     let loss = soon(held.lost()).await;
-    assert!(matches!(loss, Some(Loss::Expired { .. })), "{loss:?}");
+    assert_matches!(loss, Some(Loss::Expired { .. }));
     server.thaw();
     let next = soon(others.lock("held").wait_forever().acquire()).await.unwrap();
     assert!(next.fencing_token() > held.fencing_token());
@@ -239,7 +240,7 @@ async fn statement_that_fails_after_its_write_has_no_effect() {
         server.run("DROP TRIGGER fail ON failing.keys").await;
         let key = LockKey::new("k").unwrap();
         assert!(provider.as_inspect().unwrap().inspect(&key).await.unwrap().is_free());
-        assert!(matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_)));
+        assert_matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_));
         assert_eq!(lock.release().await.unwrap(), Release::Released);
     }
 }
@@ -385,6 +386,6 @@ async fn connection_with_a_pending_response_is_not_reused() {
     let other = provider.lock(Claim::mint("other", TTL).unwrap());
     let attempt = tokio::time::timeout(ms(20_000), other.try_acquire()).await;
     let attempt = attempt.expect("the request waits behind the dropped one").unwrap();
-    assert!(matches!(attempt, Attempt::Granted(_)), "{attempt:?}");
+    assert_matches!(attempt, Attempt::Granted(_));
     drop(stalling);
 }

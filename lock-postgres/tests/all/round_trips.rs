@@ -1,5 +1,6 @@
 //! The round trips of a session's first requests.
 
+use std::assert_matches;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
@@ -33,12 +34,12 @@ async fn statements_are_prepared_without_a_round_trip_of_their_own() {
         ["first", "second"].map(|key| provider.lock(Claim::mint(key, PATIENCE).unwrap()));
     sent();
 
-    assert!(matches!(soon(first.try_acquire()).await.unwrap(), Attempt::Granted(_)));
+    assert_matches!(soon(first.try_acquire()).await.unwrap(), Attempt::Granted(_));
     assert_eq!(sent().len(), 1);
 
-    assert!(matches!(soon(second.try_acquire()).await.unwrap(), Attempt::Granted(_)));
+    assert_matches!(soon(second.try_acquire()).await.unwrap(), Attempt::Granted(_));
     let later = sent();
-    assert!(matches!(&*later, [one] if !one.contains("SELECT")), "not prepared: {later:?}");
+    assert_matches!(&*later, [one] if !one.contains("SELECT"), "not prepared: {later:?}");
 
     let released = Instant::now();
     assert_eq!(soon(first.release()).await.unwrap(), Release::Released);

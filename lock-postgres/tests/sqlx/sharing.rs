@@ -1,5 +1,6 @@
 //! Sharing a sqlx pool with the application. `suites.rs` tests the locks themselves.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,7 +62,7 @@ async fn both_drivers_share_locks_and_notifications() {
     assert!(!matches!(attempt, Attempt::Granted(_)));
     assert_eq!(held.release().await.unwrap(), Release::Released);
     assert!(soon(subscription.next()).await.is_some());
-    assert!(matches!(waiter.try_acquire().await.unwrap(), Attempt::Granted(_)));
+    assert_matches!(waiter.try_acquire().await.unwrap(), Attempt::Granted(_));
 }
 
 /// The user has its privileges only through `after_connect`, which the reserve must run too.
@@ -97,7 +98,7 @@ async fn renewals_and_releases_bypass_an_exhausted_pool() {
     let error = lock(&provider, "other").try_acquire().await.unwrap_err();
     assert!(error.is_unavailable() && error.to_string().contains("exhausted"), "{error}");
     let renewal = soon(held.renew(Ttl::new(TTL).unwrap())).await.unwrap();
-    assert!(matches!(renewal, Renewal::Renewed(_)));
+    assert_matches!(renewal, Renewal::Renewed(_));
     assert_eq!(soon(held.release()).await.unwrap(), Release::Released);
 }
 
@@ -151,7 +152,7 @@ async fn closing_the_pool_closes_the_reserve() {
     let provider = provider(&pool).await;
     let held = acquire(&provider, "k").await;
     let taken = pool.acquire().await.unwrap();
-    assert!(matches!(soon(held.renew(Ttl::new(TTL).unwrap())).await, Ok(Renewal::Renewed(_))));
+    assert_matches!(soon(held.renew(Ttl::new(TTL).unwrap())).await, Ok(Renewal::Renewed(_)));
 
     taken.close().await.unwrap();
     soon(pool.close()).await;
@@ -344,7 +345,7 @@ async fn unprepared_statements_lock_no_key_during_a_round_trip() {
     let pool = PgPoolOptions::new().max_connections(1).connect_lazy_with(options);
     let provider = SqlxConfig::new(pool).connect().await.unwrap();
     let held = acquire(&provider, "k").await;
-    assert!(matches!(soon(held.renew(Ttl::new(TTL).unwrap())).await, Ok(Renewal::Renewed(_))));
+    assert_matches!(soon(held.renew(Ttl::new(TTL).unwrap())).await, Ok(Renewal::Renewed(_)));
     let locked: Vec<_> = locked.try_iter().collect();
     assert!(locked.len() > 4 && locked.iter().all(|rows| *rows == Some(0)), "{locked:?}");
 }

@@ -295,6 +295,8 @@ fn if_a_word(text: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn read(url: &str) -> Result<RedisConfig> {
@@ -375,6 +377,6 @@ mod tests {
     #[test]
     fn tls_url_never_falls_back_to_plaintext() {
         let address = read("rediss://h").unwrap().fixed_address().unwrap();
-        assert!(matches!(address, redis::ConnectionAddr::TcpTls { insecure: false, .. }));
+        assert_matches!(address, redis::ConnectionAddr::TcpTls { insecure: false, .. });
     }
 }

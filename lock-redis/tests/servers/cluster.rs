@@ -1,5 +1,6 @@
 //! Slot migration and master failover in Redis Cluster while locks are held.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::backend::{Attempt, Claim};
@@ -230,7 +231,7 @@ async fn unreplicated_lock_is_lost_in_a_failover() {
     cluster.servers[home].kill();
     cluster.servers[home + 3].thaw();
     let loss = soon(guard.lost()).await;
-    assert!(matches!(loss, Some(Loss::NotYours)), "{loss:?}");
+    assert_matches!(loss, Some(Loss::NotYours));
     let next = soon(other.lock("k").wait_forever().acquire()).await.unwrap();
     assert!(next.fencing_token() > guard.fencing_token());
     drop(guard);

@@ -1,6 +1,7 @@
 //! Readers and permits in Redis: their stored form, who they exclude, and what happens when data is
 //! deleted or memory runs out.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -194,9 +195,9 @@ async fn readers_are_renewed_and_released_when_out_of_memory() {
     let provider = server.provider().await;
     let claim = Claim::mint("repeated", MINUTE).unwrap().with_mode(Mode::Shared);
     let repeated = provider.lock(claim);
-    assert!(matches!(repeated.try_acquire().await.unwrap(), Attempt::Granted(_)));
+    assert_matches!(repeated.try_acquire().await.unwrap(), Attempt::Granted(_));
     server.command("CONFIG SET maxmemory 1");
-    assert!(matches!(repeated.try_acquire().await.unwrap(), Attempt::Granted(_)));
+    assert_matches!(repeated.try_acquire().await.unwrap(), Attempt::Granted(_));
     let error = locks.lock("k").shared().no_wait().acquire().await.unwrap_err();
     assert!(error.is_unavailable(), "{error}");
     reader.renew().await.unwrap();
@@ -260,7 +261,7 @@ async fn refused_hand_over_admits_every_waiter_that_fits() {
     for (key, mode) in [("readers", Mode::Shared), ("permits", permit)] {
         let claim = || Claim::mint(key, MINUTE).unwrap();
         let holder = provider.lock(claim());
-        assert!(matches!(holder.try_acquire().await.unwrap(), Attempt::Granted(_)));
+        assert_matches!(holder.try_acquire().await.unwrap(), Attempt::Granted(_));
         let undone = claim();
         assert_eq!(provider.lock(undone.clone()).release().await.unwrap(), Release::NotHeld);
 
@@ -269,7 +270,7 @@ async fn refused_hand_over_admits_every_waiter_that_fits() {
             let waiter = provider.lock(claim().with_mode(mode));
             subscriptions.push(waiter.as_hints().unwrap().subscribe().await.unwrap());
             let attempt = waiter.as_queue().unwrap().try_acquire_or_enqueue().await.unwrap();
-            assert!(matches!(attempt, Attempt::Held(_)), "{attempt:?}");
+            assert_matches!(attempt, Attempt::Held(_));
         }
         let queued = || server.send(&["ZCARD", &format!("{key}\u{1f}queue{{{key}}}")]);
         assert_eq!(queued(), ":3\r\n");

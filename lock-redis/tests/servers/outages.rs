@@ -1,5 +1,6 @@
 //! Servers that restart, lose data, freeze, or refuse or drop connections while locks are held.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ async fn restart_without_data_is_a_loss() {
     let guard = acquire.renew_every(Duration::from_millis(50)).acquire().await.unwrap();
     server.start_again();
     let loss = soon(guard.lost()).await;
-    assert!(matches!(loss, Some(Loss::NotYours)), "{loss:?}");
+    assert_matches!(loss, Some(Loss::NotYours));
     let next = acquire_again(&locks, "k").await;
     assert!(next.fencing_token() > guard.fencing_token());
     drop(guard);
@@ -67,7 +68,7 @@ async fn flush_is_detected_by_the_next_renewal() {
     let acquire = locks.lock("k").ttl(Duration::from_secs(20));
     let guard = acquire.renew_every(Duration::from_millis(50)).acquire().await.unwrap();
     server.command("FLUSHALL");
-    assert!(matches!(soon(guard.lost()).await, Some(Loss::NotYours)));
+    assert_matches!(soon(guard.lost()).await, Some(Loss::NotYours));
     let next = locks.lock("k").try_acquire().await.expect("free");
     assert!(next.fencing_token() > guard.fencing_token());
 }
@@ -248,7 +249,7 @@ async fn permission_revoked_while_holding_is_reported_in_time() {
     if let Some(risk) = risk {
         assert!(risk.cause.is_denied(), "{risk:?}");
     }
-    assert!(matches!(soon(guard.lost()).await, Some(Loss::Expired { .. })));
+    assert_matches!(soon(guard.lost()).await, Some(Loss::Expired { .. }));
     let error = soon(locks.lock("other").wait_forever().acquire()).await.unwrap_err();
     assert!(error.is_denied(), "{error}");
     let stats = server.command("INFO commandstats");

@@ -1,5 +1,6 @@
 //! Grants that count only after replicas have acknowledged them.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::LockClient;
@@ -61,7 +62,7 @@ async fn nothing_is_granted_without_replicas() {
     wait_until(|| master.send(&["EXISTS", "k"]) == ":0\r\n");
     // An unacknowledged renewal does not count.
     let loss = soon(held.lost()).await;
-    assert!(matches!(loss, Some(Loss::Expired { .. })), "{loss:?}");
+    assert_matches!(loss, Some(Loss::Expired { .. }));
     replica.thaw();
     let again = locks.lock("k").wait_at_most(TIMEOUT).acquire();
     soon(again).await.unwrap().release().await.unwrap();

@@ -1,5 +1,6 @@
 //! Waiters on a single server that restarts, with or without its data.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ async fn release(lock: &Arc<dyn Lock>) {
 
 async fn renew(lock: &Arc<dyn Lock>, ttl: Duration) {
     let renewal = response(async || lock.renew(Ttl::new(ttl)?).await).await;
-    assert!(matches!(renewal, Renewal::Renewed(_)));
+    assert_matches!(renewal, Renewal::Renewed(_));
 }
 
 /// Has a new claim acquire and release `k`.
@@ -182,7 +183,7 @@ async fn own_release_admits_the_waiter_even_after_a_crash() {
     let [holder, waiter] = holder_and_waiter(&provider, [TTL; 2]).await;
     let next = Claim::mint("k", TTL).unwrap();
     let transfer = holder.as_hand_over().unwrap().hand_over(&next).await.unwrap();
-    assert!(matches!(transfer, Transfer::Granted { .. }));
+    assert_matches!(transfer, Transfer::Granted { .. });
 
     server.start_again();
     assert!(!is_granted(&waiter).await);

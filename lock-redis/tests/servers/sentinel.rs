@@ -1,5 +1,6 @@
 //! Redis Sentinel, including failovers while locks are held.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -187,7 +188,7 @@ async fn unreplicated_lock_is_lost_in_a_failover() {
     deployment.servers[0].kill();
     deployment.servers[1..].iter().for_each(Server::thaw);
     let loss = soon(guard.lost()).await;
-    assert!(matches!(loss, Some(Loss::NotYours)), "{loss:?}");
+    assert_matches!(loss, Some(Loss::NotYours));
     let next = soon(other.lock("k").wait_forever().acquire()).await.unwrap();
     assert!(next.fencing_token() > guard.fencing_token());
     drop(guard);

@@ -1,5 +1,6 @@
 //! Mutants of the reference store, each with one bug in batches of acquisitions and releases.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 
 use lock_core::backend::{
@@ -207,7 +208,7 @@ fn catches_every_coalescing_mutant() {
 fn unmutated_store_passes_the_coalescing_cases() {
     for case in cases::all().into_iter().filter(|case| case.name.starts_with("t4_")) {
         let outcome = check("coalescing", PACE, case, || async { subject(None) });
-        assert!(matches!(outcome, Ok(Outcome::Shown)), "{case:?}");
+        assert_matches!(outcome, Ok(Outcome::Shown), "{case:?}");
     }
 }
 

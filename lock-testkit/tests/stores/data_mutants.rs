@@ -1,6 +1,7 @@
 //! Mutants of the reference store with one mistake about names, pages or durations, and correct
 //! variants of it that come close to such a mistake.
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -269,7 +270,7 @@ fn correct_variants_pass() {
         for name in names {
             let outcome =
                 check("data", PACE, case(name), move || async move { subject(Some(quirk)) });
-            assert!(matches!(outcome, Ok(Outcome::Shown)), "{quirk:?} fails {name}");
+            assert_matches!(outcome, Ok(Outcome::Shown), "{quirk:?} fails {name}");
         }
     }
 }

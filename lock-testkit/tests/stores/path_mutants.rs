@@ -1,5 +1,6 @@
 //! Mutants of the reference store that alter a TTL, a token or some bytes on only one path.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -179,7 +180,7 @@ fn catches_every_path_mutant_but_not_the_unmutated_store() {
     for (bug, name) in BUGS {
         assert_caught(bug, name, subject);
         let outcome = check("paths", PACE, case(name), || async { subject(None) });
-        assert!(matches!(outcome, Ok(Outcome::Shown)), "{name}");
+        assert_matches!(outcome, Ok(Outcome::Shown), "{name}");
     }
 }
 
@@ -188,5 +189,5 @@ fn catches_every_path_mutant_but_not_the_unmutated_store() {
 fn catches_a_ttl_that_wraps_even_in_real_time() {
     let case = case("v3_a_value_lasts_for_all_of_its_ttl");
     let verdict = run_mutant(Pace::Real, case, Bug::ValueTtlWrapsAt32Bits, subject);
-    assert!(matches!(verdict, Some((Verdict::Assertion, _))), "{verdict:?}");
+    assert_matches!(verdict, Some((Verdict::Assertion, _)));
 }

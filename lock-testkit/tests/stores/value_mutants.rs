@@ -1,5 +1,6 @@
 //! Mutants that add fenced values to the reference store, each with one bug.
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::fmt;
 use std::future::ready;
@@ -396,7 +397,7 @@ fn catches_every_value_mutant() {
 fn unmutated_store_passes_the_value_cases_and_each_has_a_mutant() {
     for case in cases::all().into_iter().filter(|case| case.name.starts_with('v')) {
         let outcome = check("values", PACE, case, || async { subject(None) });
-        assert!(matches!(outcome, Ok(Outcome::Shown)), "{case:?}");
+        assert_matches!(outcome, Ok(Outcome::Shown), "{case:?}");
         assert!(BUGS.iter().any(|(_, by)| *by == case.name), "{case:?} has no mutant");
     }
 }

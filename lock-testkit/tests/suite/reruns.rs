@@ -1,5 +1,6 @@
 //! A safety failure is final even if the process stalls, and only timing failures are rerun.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
@@ -203,7 +204,7 @@ fn a_failure_that_no_delay_can_explain_is_final() {
 fn a_stall_that_outlasts_the_lease_is_rerun_and_listed() {
     let name = "e3_bl2_a_stranger_can_neither_renew_nor_release";
     let report = run(name, Glitch::None, Duration::from_secs(6));
-    assert!(matches!(report.result, Ok(None)), "{report:?}");
+    assert_matches!(report.result, Ok(None), "{report:?}");
     assert_eq!(report.reruns.len(), 1, "{report:?}");
     assert!(report.reruns[0].contains("another owner holds the key"), "{report:?}");
 }

@@ -1,5 +1,6 @@
 //! Tests what the runner requires of a provider, and how it reports failures.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,8 +118,8 @@ fn pins_reject_a_new_skip_a_stale_entry_and_an_unknown_case() {
         assert!(message.contains(expected), "{message}");
     };
     let pins = "\u{feff}# no hook yet\r\nexpire_with_ends_a_lease # planned\r\n";
-    assert!(matches!(run(NEEDS_A_HOOK, pins), Ok(Outcome::NotShown(_))));
-    assert!(matches!(run(PASSES, pins), Ok(Outcome::Shown)));
+    assert_matches!(run(NEEDS_A_HOOK, pins), Ok(Outcome::NotShown(_)));
+    assert_matches!(run(PASSES, pins), Ok(Outcome::Shown));
     fails(NEEDS_A_HOOK, "", "it needs `Subject::expire_with`, but `pin_skips` does not list it");
     fails(PASSES, PASSES, "remove it from the list");
     fails(PASSES, "e1_typo", "`e1_typo`, which is not a case");

@@ -1,5 +1,6 @@
 //! Batched renewal of many locks from a single timer.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -87,7 +88,7 @@ async fn lost_lock_is_reported_when_the_rest_of_its_batch_succeeds() {
         sleep(11 * SECOND + TICK).await;
         for guard in expired {
             let loss = timeout(Duration::ZERO, guard.lost()).await;
-            assert!(matches!(loss, Ok(Some(Loss::NotYours))), "{trouble:?}: {loss:?}");
+            assert_matches!(loss, Ok(Some(Loss::NotYours)), "{trouble:?}: {loss:?}");
         }
         sleep(TTL).await;
         release(guards).await;
@@ -125,7 +126,7 @@ async fn outage_does_not_cause_a_flood_of_single_renewals() {
     store.faults.always(Verb::Renew, Fault::unavailable());
     sleep(20 * SECOND).await;
     for guard in &guards {
-        assert!(matches!(timeout(Duration::ZERO, guard.lease().at_risk()).await, Ok(Some(_))));
+        assert_matches!(timeout(Duration::ZERO, guard.lease().at_risk()).await, Ok(Some(_)));
     }
     store.set(None);
     store.faults.clear();

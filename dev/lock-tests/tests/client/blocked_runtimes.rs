@@ -2,6 +2,7 @@
 //!
 //! A current-thread runtime between calls of `block_on` stands in for every kind of blocking.
 
+use std::assert_matches;
 use std::future::{pending, ready};
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -230,7 +231,7 @@ fn blocked_holder_is_not_renewed_beyond_max_hold_or_after_a_drop() {
     for key in ["limited", "dropped"] {
         block_until(|| observer.block_on(locks.inspect(key)).unwrap().is_free());
     }
-    assert!(matches!(observer.block_on(limited.lost()), Some(Loss::MaxHold)));
+    assert_matches!(observer.block_on(limited.lost()), Some(Loss::MaxHold));
 }
 
 /// Covers G3.

@@ -1,5 +1,6 @@
 //! Work that blocks its thread.
 
+use std::assert_matches;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -133,5 +134,5 @@ async fn failing_store_is_not_blamed_on_a_blocked_runtime() {
     let (faults, locks) = client();
     let guard = locks.lock("k").acquire().await.unwrap();
     faults.always(Verb::Renew, Fault::unavailable());
-    assert!(matches!(guard.lost().await, Some(Loss::Expired { stalled: false, .. })));
+    assert_matches!(guard.lost().await, Some(Loss::Expired { stalled: false, .. }));
 }

@@ -1,5 +1,6 @@
 //! The events that observers receive, and isolation from misbehaving observers.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -56,11 +57,11 @@ async fn every_lifecycle_step_emits_an_event() {
     assert_eq!((started.owner(), started.mode()), (Some(guard.owner()), Some(Mode::Exclusive)));
     let (ended, name) = next(&events);
     assert_eq!((name, ended.id()), ("acquired", started.id()));
-    assert!(matches!(ended.kind(), EventKind::AcquireEnded { effort, .. } if effort.attempts == 1));
+    assert_matches!(ended.kind(), EventKind::AcquireEnded { effort, .. } if effort.attempts == 1);
     let (held, name) = next(&events);
     assert_eq!((name, held.id()), ("hold_started", started.id()));
     let token = guard.fencing_token();
-    assert!(matches!(held.kind(), EventKind::HoldStarted { fencing, .. } if *fencing == token));
+    assert_matches!(held.kind(), EventKind::HoldStarted { fencing, .. } if *fencing == token);
 
     let error = client.lock("k").wait_at_most(Duration::from_millis(10)).acquire().await;
     assert!(error.unwrap_err().is_timed_out());

@@ -1,5 +1,6 @@
 //! The effect of acquisition options on the guard.
 
+use std::assert_matches;
 use std::num::NonZeroU32;
 use std::time::{Duration, SystemTime};
 
@@ -30,7 +31,7 @@ async fn successful_renewal_resets_the_failure_count() {
     }
     faults.always(Verb::Renew, Fault::unavailable());
     let loss = guard.lost().await.unwrap();
-    assert!(matches!(loss, Loss::GaveUp { failures: 3, .. }), "{loss:?}");
+    assert_matches!(loss, Loss::GaveUp { failures: 3, .. });
     assert!(guard.release().await.unwrap_err().is_lost());
 }
 
@@ -48,7 +49,7 @@ async fn renewal_shortly_before_max_hold_does_not_end_the_hold_early() {
     assert!(guard.renew().await.unwrap_err().is_lost());
     assert_eq!(began.elapsed(), secs(1));
     let loss = guard.lost().await.unwrap();
-    assert!(matches!(loss, Loss::MaxHold), "{loss:?}");
+    assert_matches!(loss, Loss::MaxHold);
 }
 
 /// Covers G3.

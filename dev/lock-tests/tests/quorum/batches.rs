@@ -1,5 +1,6 @@
 //! Batched renewal on a quorum of memory stores, in virtual time.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -137,7 +138,7 @@ fn suite_accepts_a_node_that_missed_an_acquisition() {
             nodes[0].faults.next(Verb::TryAcquire, 4, Fault::Fail(denied));
             Subject::new(Quorum::new(nodes).unwrap())
         });
-        assert!(matches!(outcome, Ok(Outcome::Shown)), "{case:?}");
+        assert_matches!(outcome, Ok(Outcome::Shown), "{case:?}");
     }
 }
 

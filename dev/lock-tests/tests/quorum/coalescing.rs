@@ -1,5 +1,6 @@
 //! Batches of acquisitions and releases on a quorum of memory stores, in virtual time.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -75,7 +76,7 @@ impl Node {
     /// Gives the claim's key to another owner on this node.
     async fn occupy(&self, claim: &Claim) {
         let rival = self.store.lock(self::claim(claim.key().as_str()));
-        assert!(matches!(rival.try_acquire().await, Ok(Attempt::Granted(_))));
+        assert_matches!(rival.try_acquire().await, Ok(Attempt::Granted(_)));
     }
 
     async fn is_free(&self, claim: &Claim) -> bool {
@@ -120,7 +121,7 @@ fn passes_the_suites_cases_for_batches() {
     for case in cases::all().into_iter().filter(|case| applies(case.name)) {
         let outcome =
             check("coalescing", Pace::Paused, case, || async { Subject::new(quorum().0) });
-        assert!(matches!(outcome, Ok(Outcome::Shown)), "{case:?}: {outcome:?}");
+        assert_matches!(outcome, Ok(Outcome::Shown), "{case:?}: {outcome:?}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Changes of TTL on a quorum, while earlier renewals may still take effect on some nodes.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::backend::{Attempt, Claim, Renewal};
@@ -82,7 +83,7 @@ async fn renewal_after_releases_without_a_response_reports_the_loss() {
     let quorum = Quorum::new([(); 3].map(|()| faults.around(MemoryProvider::new()))).unwrap();
     let claim = Claim::mint("k", 60 * SECOND).unwrap();
     let lock = quorum.lock(claim.clone());
-    assert!(matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_)));
+    assert_matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_));
     faults.next(Verb::Release, 2, Fault::LoseAnswer);
     lock.release().await.unwrap_err();
     let _ = lock.release().await.unwrap();

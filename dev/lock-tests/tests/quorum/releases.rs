@@ -1,5 +1,6 @@
 //! Releases and undos that are late or fail on some nodes, and the attempts that follow them.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::backend::{Attempt, Effect};
@@ -24,9 +25,9 @@ async fn owner_released_on_a_majority_is_rejected() {
         let _ = store.lock(gone.clone()).release().await.unwrap();
     }
     let other = stores[2].lock(claim(minute)).try_acquire().await;
-    assert!(matches!(other, Ok(Attempt::Granted(_))));
+    assert_matches!(other, Ok(Attempt::Granted(_)));
     let result = Quorum::new(nodes).unwrap().lock(gone).try_acquire().await;
-    assert!(matches!(result, Ok(Attempt::Undone)), "{result:?}");
+    assert_matches!(result, Ok(Attempt::Undone));
 }
 
 /// A release that arrives after expiry leaves a tombstone, even if it only undoes a failed attempt.
@@ -49,7 +50,7 @@ async fn late_undo_is_not_mistaken_for_a_release_by_the_owner() {
             .map(|(_, store)| store.lock(claim(second * 60)))
             .collect();
         for other in &others {
-            assert!(matches!(other.try_acquire().await, Ok(Attempt::Granted(_))));
+            assert_matches!(other.try_acquire().await, Ok(Attempt::Granted(_)));
         }
         let result = lock.try_acquire().await;
         assert!(!matches!(result, Ok(Attempt::Undone | Attempt::Granted(_))), "{result:?}");
@@ -60,7 +61,7 @@ async fn late_undo_is_not_mistaken_for_a_release_by_the_owner() {
     let error = lock.try_acquire().await.unwrap_err();
     assert!(error.is_unavailable() && error.to_string().contains("earlier attempt"), "{error}");
     tokio::time::sleep(second * 61).await;
-    assert!(matches!(lock.try_acquire().await, Ok(Attempt::Granted(_))));
+    assert_matches!(lock.try_acquire().await, Ok(Attempt::Granted(_)));
 }
 
 /// Covers U1, Q1.

@@ -1,5 +1,6 @@
 //! Nodes that respond only after the node timeout, in virtual time.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::backend::{Attempt, Claim, Renewal, Ttl};
@@ -78,7 +79,7 @@ async fn node_does_not_vouch_for_a_ttl_that_a_late_renewal_may_shorten() {
     let renew = async |seconds| lock.renew(Ttl::new(seconds * SECOND).unwrap()).await;
     let _ = lock.try_acquire().await.unwrap();
     third.next(Verb::Renew, 1, Fault::Late(SECOND / 10));
-    assert!(matches!(renew(10).await, Ok(Renewal::Renewed(_))));
+    assert_matches!(renew(10).await, Ok(Renewal::Renewed(_)));
     sleep(SECOND / 100).await;
     first.always(Verb::Renew, Fault::unavailable());
     assert!(renew(100).await.unwrap_err().is_unavailable());
@@ -97,7 +98,7 @@ async fn node_with_a_delayed_rollback_does_not_confirm_a_renewal() {
     third.next(Verb::TryAcquire, 1, Fault::unavailable());
     first.always(Verb::Release, Fault::Late(20 * SECOND));
     lock.try_acquire().await.unwrap_err();
-    assert!(matches!(lock.try_acquire().await, Ok(Attempt::Granted(_))));
+    assert_matches!(lock.try_acquire().await, Ok(Attempt::Granted(_)));
     sleep(2 * SECOND).await; // until the first node is asked again, despite its timeout
     third.always(Verb::Renew, Fault::unavailable());
     assert!(lock.renew(claim.ttl()).await.unwrap_err().is_unavailable());
@@ -109,7 +110,7 @@ async fn renewal_waits_for_a_cancelled_release_and_reports_the_loss() {
     let (quorum, nodes) = quorum();
     let claim = Claim::mint("k", 30 * SECOND).unwrap();
     let lock = quorum.lock(claim.clone());
-    assert!(matches!(lock.try_acquire().await, Ok(Attempt::Granted(_))));
+    assert_matches!(lock.try_acquire().await, Ok(Attempt::Granted(_)));
     for node in &nodes {
         node.always(Verb::Release, Fault::DelayAnswer(SECOND / 100));
     }
@@ -209,6 +210,6 @@ async fn a_split_vote_is_repeated_for_a_lease_of_a_few_milliseconds() {
         }
         let lock = Quorum::new(stores).unwrap().lock(Claim::mint("k", millis(3)).unwrap());
         let attempt = lock.try_acquire().await.unwrap();
-        assert!(matches!(attempt, Attempt::Granted(_)), "{attempt:?}");
+        assert_matches!(attempt, Attempt::Granted(_));
     }
 }

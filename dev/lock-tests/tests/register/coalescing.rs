@@ -1,5 +1,6 @@
 //! Acquisitions and releases that share requests.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::__private::is_partial;
@@ -59,12 +60,9 @@ async fn batch_takes_one_read_and_one_write_of_each_kind() {
     let mut batch = ["new", "used", "held", "locked"].map(|key| Acquire(claim(key))).to_vec();
     batch.push(Release(own.claim));
     let all = send(&client, &batch).await.unwrap();
-    assert!(
-        matches!(
-            all[..],
-            [Some(Granted(_)), Some(Granted(_)), Some(Held(_)), None, Some(Released)]
-        ),
-        "{all:?}"
+    assert_matches!(
+        all[..],
+        [Some(Granted(_)), Some(Granted(_)), Some(Held(_)), None, Some(Released)]
     );
     assert_eq!(client.take_calls(), ["read_unlocked", "swap_all", "create_all"]);
 }
@@ -91,7 +89,7 @@ async fn operations_that_lose_a_race_are_skipped_and_the_others_confirmed() {
         server.state().locked = vec!["new"];
     };
     let all = tokio::join!(send(&client, &batch), interfere).0.unwrap();
-    assert!(matches!(all[..], [Some(Granted(_)), None, Some(Granted(_)), None, None]), "{all:?}");
+    assert_matches!(all[..], [Some(Granted(_)), None, Some(Granted(_)), None, None]);
 }
 
 /// Sends an operation on `k` in a batch whose other member loses a race. `meanwhile` runs between
@@ -131,7 +129,7 @@ async fn write_that_is_overwritten_before_it_is_read_back_is_confirmed() {
         let _ = rival.provider.lock(claim("k")).release().await.unwrap();
     };
     let response = overwritten(&server, Acquire(claim("k")), undo).await;
-    assert!(matches!(response, Ok(Some(Granted(_)))), "{response:?}");
+    assert_matches!(response, Ok(Some(Granted(_))));
 }
 
 /// A skip would promise that the batch has not granted the key.

@@ -1,5 +1,6 @@
 //! Clients that race for one record.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::backend::{Mode, Release, Renewal};
@@ -27,7 +28,7 @@ async fn keep_busy(server: &Server) -> JoinSet<()> {
 
 async fn renew(held: &Held) {
     let renewal = timeout(TIMEOUT, held.lock.renew(held.claim.ttl())).await;
-    assert!(matches!(renewal, Ok(Ok(Renewal::Renewed(_)))), "{renewal:?}");
+    assert_matches!(renewal, Ok(Ok(Renewal::Renewed(_))));
 }
 
 /// Covers M2.

@@ -1,5 +1,7 @@
 //! Waiters that have given up or died, beside a reader that stays.
 
+use std::assert_matches;
+
 use lock_core::backend::{Attempt, Claim, Limit, Mode};
 use lock_core::{LockGuard, LockProvider as _};
 use lock_register::Limits;
@@ -18,7 +20,7 @@ pub(crate) async fn abandon_a_place(server: &Server, mode: Mode) {
     let lock = provider.lock(Claim::mint("k", TTL).unwrap().with_mode(mode));
     let queue = lock.as_queue().unwrap();
     let _subscription = queue.subscribe().await.unwrap();
-    assert!(matches!(queue.try_acquire_or_enqueue().await.unwrap(), Attempt::Held(_)));
+    assert_matches!(queue.try_acquire_or_enqueue().await.unwrap(), Attempt::Held(_));
 }
 
 /// Its process may exit as soon as the call returns.

@@ -1,5 +1,7 @@
 //! Another lock library that uses the same objects.
 
+use std::assert_matches;
+
 use lock_core::LockProvider;
 use lock_core::backend::{Attempt, Claim, Signal};
 use tokio::time::{Instant, sleep, timeout};
@@ -72,7 +74,7 @@ async fn every_foreign_release_wakes_the_waiter() {
     let mut signals = queue.subscribe().await.unwrap();
     for _ in 0..3 {
         api.set_foreign("k", Some(DAY));
-        assert!(matches!(queue.try_acquire_or_enqueue().await.unwrap(), Attempt::Held(_)));
+        assert_matches!(queue.try_acquire_or_enqueue().await.unwrap(), Attempt::Held(_));
         assert_eq!(timeout(secs(1), signals.next()).await.ok(), None);
         api.set_foreign("k", None);
         assert_eq!(timeout(ms(1), signals.next()).await.ok(), Some(Some(Signal::Hint)));

@@ -1,5 +1,6 @@
 //! The queue in the record: fairness, dead waiters and its limits.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::backend::{Attempt, Claim, Mode};
@@ -36,7 +37,7 @@ async fn abandon_a_place(api: &Api, options: Options, mode: Mode) {
     let lock = api.connect(options).provider.lock(claim);
     let queue = lock.as_queue().unwrap();
     let _subscription = queue.subscribe().await.unwrap();
-    assert!(matches!(queue.try_acquire_or_enqueue().await.unwrap(), Attempt::Held(_)));
+    assert_matches!(queue.try_acquire_or_enqueue().await.unwrap(), Attempt::Held(_));
 }
 
 /// Takes each lock in a loop for ten seconds, and returns the number of turns of each.

@@ -1,5 +1,6 @@
 //! Many renewals in one process, alone and in batches.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::backend::{Claim, Mode, Release, Renewal, Ttl};
@@ -85,7 +86,7 @@ async fn cancelling_a_renewal_does_not_affect_those_that_share_its_write() {
         assert!(cancelled.is_err() && matches!(last, Ok(Ok(Renewal::Renewed(_)))), "{last:?}");
     }
     let uncut = renew(2, TTL, 1_000).await;
-    assert!(matches!(uncut, Ok(Ok(Renewal::Renewed(_)))), "the cancelled 1 ms TTL was applied");
+    assert_matches!(uncut, Ok(Ok(Renewal::Renewed(_))), "the cancelled 1 ms TTL was applied");
 }
 
 /// Covers M2.
@@ -100,7 +101,7 @@ async fn renewal_that_is_no_longer_polled_does_not_block_the_others() {
         assert!(timeout(ms(1), renewal).await.is_err());
     }
     let renewal = timeout(ms(1_000), renew(2)).await;
-    assert!(matches!(renewal, Ok(Ok(Renewal::Renewed(_)))), "{renewal:?}");
+    assert_matches!(renewal, Ok(Ok(Renewal::Renewed(_))));
 }
 
 /// Covers M2, U1.
@@ -120,7 +121,7 @@ async fn tombstones_leave_room_for_renewals() {
         };
         assert_eq!(full.kind(), ErrorKind::Unsupported);
         let renewal = held.lock.renew(Ttl::new(TTL * 10_000).unwrap()).await;
-        assert!(matches!(renewal, Ok(Renewal::Renewed(_))), "{renewal:?}");
+        assert_matches!(renewal, Ok(Renewal::Renewed(_)));
         assert_eq!(held.lock.release().await.unwrap(), Release::Released);
     }
 }

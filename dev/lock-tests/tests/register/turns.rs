@@ -1,5 +1,6 @@
 //! What taking turns costs on a store with cheap requests.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::backend::{Attempt, Claim, Mode, Release};
@@ -168,11 +169,11 @@ async fn cancelled_leader_does_not_affect_the_rest_of_its_group() {
         let leading = timeout(cancelled_after, leader.try_acquire());
         let (_, _, attempt) =
             tokio::join!(biased; first.try_acquire(), leading, member.try_acquire());
-        assert!(matches!(attempt, Ok(Attempt::Granted(_))), "{cancelled_after:?}: {attempt:?}");
+        assert_matches!(attempt, Ok(Attempt::Granted(_)), "{cancelled_after:?}: {attempt:?}");
 
         let leading = timeout(cancelled_after, leader.release());
         let (_, _, release) = tokio::join!(biased; first.release(), leading, member.release());
-        assert!(matches!(release, Ok(Release::Released)), "{cancelled_after:?}: {release:?}");
+        assert_matches!(release, Ok(Release::Released), "{cancelled_after:?}: {release:?}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Waiters that follow a record through a watch, and what they do when it fails.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::LockProvider;
@@ -25,7 +26,7 @@ async fn only_the_release_wakes_a_waiter() {
         let mut signals = queue.subscribe().await.unwrap();
         let attempt =
             if queues { queue.try_acquire_or_enqueue() } else { queue.try_acquire_or_listen() };
-        assert!(matches!(attempt.await.unwrap(), Attempt::Held(_)));
+        assert_matches!(attempt.await.unwrap(), Attempt::Held(_));
         assert_eq!(timeout(secs(100), signals.next()).await.ok(), None);
 
         holder.release().await.unwrap();

@@ -88,6 +88,8 @@ fn features(tree: &str) -> BTreeSet<(&str, &str)> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -95,7 +97,7 @@ mod tests {
         let installed = "rustls v0.23.1|std|\nserde v1.0.0||\n";
         let workspace = "rustls v0.23.1|std,tls12| (*)\nserde v1.0.0|rc|\naxum v0.8.0|json|\n";
         let problems = unpinned(installed, workspace);
-        assert!(matches!(&problems[..], [one] if one.contains("rustls/tls12")), "{problems:?}");
+        assert_matches!(&problems[..], [one] if one.contains("rustls/tls12"));
     }
 
     #[test]

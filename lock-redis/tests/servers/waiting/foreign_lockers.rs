@@ -1,5 +1,6 @@
 //! Sharing a key with other lock libraries, which use `SET NX PX` and `DEL`.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use lock_core::backend::{Claim, ProviderInfo};
@@ -180,10 +181,10 @@ async fn prepared_request_acquires_nothing_after_a_release() {
     let queue = lock.as_queue().unwrap();
     let _subscription = queue.subscribe().await.unwrap();
     let attempt = queue.try_acquire_or_enqueue().await.unwrap();
-    assert!(matches!(attempt, Attempt::Held(busy) if busy.contested && busy.foreign));
+    assert_matches!(attempt, Attempt::Held(busy) if busy.contested && busy.foreign);
     server.command("DEL k");
     until(|| is_ours(&server)).await;
-    assert!(matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_)));
+    assert_matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_));
     assert_ne!(lock.release().await.unwrap(), Release::NotHeld);
     // A late copy of the request would get the same result.
     assert_eq!(lock.try_acquire().await.unwrap(), Attempt::Undone);

@@ -1,5 +1,6 @@
 //! Regression tests for the server-side queue.
 
+use std::assert_matches;
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
@@ -247,13 +248,13 @@ async fn owner_that_queues_again_after_expiry_does_not_jump_the_queue() {
     let enqueue = async |lock: &dyn Lock| {
         let queue = lock.as_queue().unwrap();
         let subscription = queue.subscribe().await.unwrap();
-        assert!(matches!(queue.try_acquire_or_enqueue().await.unwrap(), Attempt::Held(_)));
+        assert_matches!(queue.try_acquire_or_enqueue().await.unwrap(), Attempt::Held(_));
         subscription
     };
     let _ = first.try_acquire().await.unwrap();
     let subscription = enqueue(&*again).await;
     let _ = first.release().await.unwrap();
-    assert!(matches!(again.try_acquire().await.unwrap(), Attempt::Granted(_)));
+    assert_matches!(again.try_acquire().await.unwrap(), Attempt::Granted(_));
     drop(subscription);
     server.expire("k");
     let _ = third.try_acquire().await.unwrap();

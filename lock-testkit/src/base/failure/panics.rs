@@ -113,6 +113,8 @@ pub(crate) async fn catch_panic<T>(future: impl Future<Output = T>) -> std::thre
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -121,9 +123,6 @@ mod tests {
         let case = async { tokio::spawn(async { panic!("the key's \"holder\"") }).await.unwrap() };
         let panic = Panics::catch::<()>(|| runtime.block_on(case)).unwrap_err();
         let lines: Vec<_> = message(&*panic).lines().collect();
-        assert!(
-            matches!(lines[..], ["the key's \"holder\"", at] if at.contains(file!())),
-            "{lines:?}"
-        );
+        assert_matches!(lines[..], ["the key's \"holder\"", at] if at.contains(file!()));
     }
 }

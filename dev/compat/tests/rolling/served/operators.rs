@@ -1,5 +1,6 @@
 //! A rollout of `lockctl cron` and its rollback, while the job is paused and a request is pending.
 
+use std::assert_matches;
 use std::fs::{self, File};
 use std::path::Path;
 
@@ -81,7 +82,7 @@ pub(crate) fn and_back(store: &Store, versions: [&Version; 2]) {
         wait_until(|| status(new)["paused"].as_u64() > skipped);
         let runs = job.runs();
         let is_requested = |run: &str| run.starts_with(&format!("{} run-", new.0.name));
-        assert!(matches!(&runs[before..], [run] if is_requested(run)), "{runs:?}");
+        assert_matches!(&runs[before..], [run] if is_requested(run), "{runs:?}");
         assert_eq!(status(new)["pause"]["reason"], *old.0.name);
         new.start(&["resume", "k"]).succeeds();
     }

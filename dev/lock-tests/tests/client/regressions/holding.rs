@@ -1,5 +1,7 @@
 //! Regressions in holding a lock: renewal, loss, release and undo.
 
+use std::assert_matches;
+
 use lock_core::LockClient;
 use lock_core::observe::{Event, Observer};
 use lock_memory::{Fault, Faults, ManualClock, MemoryProvider, Verb};
@@ -321,7 +323,7 @@ fn each_failed_renewal_is_reported_once() {
         });
     });
     let n = rx.recv_timeout(s(8));
-    assert!(matches!(n, Ok(n) if n < 10), "one failed renewal was reported {n:?} times");
+    assert_matches!(n, Ok(n) if n < 10, "one failed renewal was reported {n:?} times");
 }
 
 /// Covers G4.
