@@ -130,9 +130,8 @@ async fn other_jobs_neither_write_nor_obey_the_marker() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_job_that_may_give_up_reads_the_marker_once_per_attempt() {
-    let cases: [(fn(JobBuilder) -> JobBuilder, _); 2] =
-        [(|job| job, 0), (JobBuilder::allow_giving_up, 1)];
-    for (settings, per_attempt) in cases {
+    for per_attempt in [0, 1] {
+        let settings = |job: JobBuilder| if per_attempt == 1 { job.allow_giving_up() } else { job };
         let world = World::new();
         let replica = world.replica().hourly(settings, super::world::fail);
         let reads = || {
