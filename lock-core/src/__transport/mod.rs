@@ -4,6 +4,7 @@
 mod allowance;
 mod lasting;
 mod link;
+mod pool;
 mod queueing;
 mod renewing;
 mod sessions;
@@ -14,6 +15,7 @@ pub(crate) use allowance::LoginStatus;
 pub use allowance::{Allowance, delayed_by, report_login, time_left};
 pub use lasting::{Work, lasting};
 pub use link::{Link, Linked};
+pub(crate) use pool::{Pool, Pooled};
 pub use queueing::{as_queueing, is_queueing};
 pub use renewing::{as_renewal, renewing_since};
 pub use sessions::{NOTICE_CLOSURE, SessionSlot, Sessions};

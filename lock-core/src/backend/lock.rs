@@ -28,8 +28,8 @@ use crate::value::Ttl;
 /// does:
 ///
 /// * The request may still take effect.
-/// * The call must leave nothing else behind: no task, no subscription, and no pooled connection
-///   with a response still pending.
+/// * The call must leave nothing else behind for long: no task, no subscription, and no pooled
+///   connection with a response still pending. [`Connections`](super::Connections) sees to that.
 /// * The request must not be delayed indefinitely. The [release](Self::release) that undoes it
 ///   blocks it only for [`Release::TOMBSTONE`], so it must not take effect later than that. Enforce
 ///   this in the store, for example with a statement timeout, because a client-side timeout cannot

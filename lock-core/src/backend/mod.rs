@@ -33,7 +33,7 @@
 //! was lost, by releasing the claim.
 //!
 //! The backend is responsible for atomicity, expiry by the store's clock, and increasing fencing
-//! tokens.
+//! tokens. If it reaches its store over a network, [`Connections`] manages its connections.
 //!
 //! # Similar names
 //!
@@ -73,6 +73,7 @@ mod batch;
 mod call;
 pub(crate) mod capability;
 mod claim;
+mod connections;
 mod decorators;
 mod examine;
 mod factory;
@@ -100,6 +101,7 @@ pub(crate) use call::{Timeout, caught, timed_out};
 pub use call::{limited, require_runtime};
 pub(crate) use capability::{Capabilities, Capability};
 pub use claim::Claim;
+pub use connections::Connections;
 pub(crate) use decorators::Deferred;
 pub use decorators::{Prefixed, check_prefix};
 pub use examine::{Examine, Finding, FindingStatus};

@@ -40,7 +40,8 @@ pub(crate) async fn is_renewed(guard: &LockGuard, count: u32) -> bool {
 pub(crate) fn not_renewed(when: &str) -> String {
     format!(
         "guarantee G3: the lock was not renewed {when}; a connection works only while the runtime \
-         that opened it runs, so keep one for each runtime (`Handle::current().id()`), and let no \
-         renewal wait for a connection or a turn that another task may have been given"
+         that opened it runs, so keep one for each runtime, and let no renewal wait for a \
+         connection or a turn that another task may have been given; `backend::Connections` does \
+         both"
     )
 }

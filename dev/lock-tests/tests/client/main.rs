@@ -14,6 +14,7 @@ mod blocked_runtimes;
 mod blocking;
 mod coalescing;
 mod configuration;
+mod connections;
 mod containment;
 mod credentials;
 mod deferred;

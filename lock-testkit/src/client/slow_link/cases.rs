@@ -129,8 +129,8 @@ pub(super) async fn staggered_locks_survive_a_slow_link(store: &Store) -> Verdic
 /// Covers G3, R-10.
 pub(super) async fn a_renewed_lock_survives_silent_connections(store: &Store) -> Verdict {
     let holder = Holder::new(store, Duration::ZERO, &["one", "other"]).await?.advising(
-        "the open connections went silent, but new ones would work; when a connection keeps \
-         requests waiting, open a second one, and discard the first if only the second responds",
+        "the open connections went silent, but new ones would work; use \
+         `backend::Connections`, which replaces a connection if only a new one responds",
     );
     holder.relay.blackhole();
     holder.keeps_its_locks().await
