@@ -1,30 +1,32 @@
-//! The factory for `folder://` URLs.
+//! The factory for `tiny://` URLs.
 
 use std::sync::Arc;
 
 use lock_core::backend::{LockProvider, ProviderFactory, ProviderUrl, async_trait};
-use lock_core::{Error, ErrorKind, Result};
+use lock_core::{Error, Result};
 
-use crate::FolderProvider;
+use crate::TinyProvider;
 
-/// Creates providers from URLs such as `folder:///run/locks`.
+/// Creates providers from URLs such as `tiny://localhost:6379`.
 #[derive(Debug)]
-pub struct FolderFactory;
+pub struct TinyFactory;
 
 #[async_trait]
-impl ProviderFactory for FolderFactory {
+impl ProviderFactory for TinyFactory {
     fn schemes(&self) -> &[&str] {
-        &["folder"]
+        &["tiny"]
     }
 
     async fn connect(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {
         url.options(&[])?; // this store has no options, so reject any that are given
-        let is_local = url.hosts().is_empty() && url.username().is_none();
-        if !is_local || url.path().trim_matches('/').is_empty() {
-            let message =
-                "expected a URL with three slashes and no host, such as `folder:///run/locks`";
-            return Err(Error::new(ErrorKind::Misconfigured, message));
+        let has_login = url.username().is_some() || url.password().is_some();
+        match url.hosts() {
+            [(host, Some(port))] if !has_login && url.path().trim_matches('/').is_empty() => {
+                Ok(Arc::new(TinyProvider::connect(&format!("{host}:{port}")).await?))
+            }
+            _ => Err(Error::misconfigured(
+                "expected one host with its port and nothing else, as in `tiny://localhost:6379`",
+            )),
         }
-        Ok(Arc::new(FolderProvider::open(url.path())?))
     }
 }

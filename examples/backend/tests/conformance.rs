@@ -1,82 +1,62 @@
-//! The suites of `lock-testkit` on the folder store.
+//! The backend and factory suites of `lock-testkit`.
 
-use std::collections::HashMap;
-use std::fs::{self, File};
-use std::sync::{Arc, Mutex};
+mod server;
+
+use std::net::SocketAddr;
 
 use lock_core::Capability::{Fencing, Inspect, ServerClock};
-use lock_core::LockKey;
-use lock_folder::{FolderFactory, FolderProvider};
-use lock_testkit::{FactorySubject, Foreign, Subject, conformance, factory_conformance};
+use lock_testkit::{FactorySubject, Foreign, Relay, Subject, conformance, factory_conformance};
+use lock_tiny::{TinyFactory, TinyProvider};
+use redis::{Cmd, FromRedisValue};
+use server::Server;
 
-conformance!(folder, || async {
-    let root = tempfile::tempdir().unwrap();
-    let folder = root.path().join("locks");
-    let away = root.path().join("away");
-    let other = root.path().join("other");
-    fs::create_dir(&folder).unwrap();
-    fs::create_dir(&other).unwrap();
-    let provider = FolderProvider::open(&folder).unwrap();
-    let planting = provider.clone();
-    let reading = provider.clone();
-    let stalling = provider.clone();
-    let losing = folder.clone();
-    let guards: Arc<Mutex<HashMap<LockKey, File>>> = Arc::default();
-    Subject::new(provider)
+async fn connect(address: SocketAddr) -> TinyProvider {
+    TinyProvider::connect(&address.to_string()).await.unwrap()
+}
+
+/// Sends a command behind the provider's back.
+fn send<T: FromRedisValue>(address: SocketAddr, command: &Cmd) -> T {
+    let client = redis::Client::open(format!("redis://{address}")).unwrap();
+    command.query(&mut client.get_connection().unwrap()).unwrap()
+}
+
+conformance!(locks, || async {
+    let server = Server::start();
+    let other = Server::start();
+    let address = server.address;
+    let relay = Relay::start([address]);
+
+    Subject::new(connect(relay.addresses()[0]).await)
         .expects([Fencing, Inspect, ServerClock])
-        .another(FolderProvider::open(&folder).unwrap())
-        .neighbour(FolderProvider::open(other).unwrap())
+        .another(connect(relay.addresses()[0]).await)
+        .neighbour(connect(other.address).await)
+        .relayed_by(relay)
         .plant_with(
-            move |key, what| {
-                // No other library has locks here, so the only foreign data is data that is no
-                // lock.
+            move |key, what| async move {
+                // No other library has locks here, so the only foreign data is data that is no lock.
                 let is_data = what == Foreign::Data;
                 if is_data {
-                    fs::write(planting.file(&key), "a shopping list").unwrap();
+                    send::<()>(address, &Cmd::set(format!("tiny:lock:{key}"), "a shopping list"));
                 }
-                async move { is_data }
+                is_data
             },
-            move |key| {
-                let found = fs::read_to_string(reading.file(&key)).ok();
-                async { found }
-            },
+            move |key| async move { send(address, &Cmd::get(format!("tiny:lock:{key}"))) },
         )
-        .stall_with(move |key, on| {
-            let mut guards = guards.lock().unwrap();
-            if on {
-                let file = File::create(stalling.file(&key).with_extension("guard")).unwrap();
-                file.lock().unwrap();
-                guards.insert(key, file);
-            } else {
-                guards.remove(&key);
-            }
-            async {}
-        })
-        .refuse_with(move |down| {
-            let (from, to) = if down { (&folder, &away) } else { (&away, &folder) };
-            fs::rename(from, to).unwrap();
-            async {}
-        })
-        .lose_data_with(move || {
-            for entry in fs::read_dir(&losing).unwrap().map(Result::unwrap) {
-                if entry.path().extension().is_some_and(|kind| kind == "key") {
-                    fs::remove_file(entry.path()).unwrap();
-                }
-            }
-            async {}
-        })
-        .guarded_by(root)
-        .pin_skips(include_str!("skips/folder.txt"))
+        .lose_data_with(move || async move { send::<()>(address, &Cmd::flushall()) })
+        .guarded_by((server, other))
+        .pin_skips(include_str!("skips/locks.txt"))
 });
 
 factory_conformance!(urls, || async {
-    let root = tempfile::tempdir().unwrap();
-    let path = root.path().display().to_string();
-    FactorySubject::new(FolderFactory, format!("folder://{path}"))
+    let server = Server::start();
+    let address = server.address;
+    FactorySubject::new(TinyFactory, format!("tiny://{address}"))
+        .at(|address| format!("tiny://{address}"))
+        .time_limit(std::time::Duration::from_secs(15))
         .option("prefix", "app:")
-        .several_hosts(format!("folder://one,two{path}"))
+        .several_hosts(format!("tiny://{address},{address}"))
         .secret("hunter2")
-        .wrong_password(format!("folder://app:hunter2@host{path}"))
-        .guarded_by(root)
-        .pin_skips(include_str!("skips/urls.txt"))
+        .wrong_password(format!("tiny://app:hunter2@{address}"))
+        .guarded_by(server)
+        .pin_skips("")
 });

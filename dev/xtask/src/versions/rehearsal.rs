@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -37,10 +37,11 @@ pub(crate) fn rehearsal(redis: Command) -> Result<String> {
     let crates = manifest::published()?;
     try_all(&crates, |name| links::check_package(&registry.sources_of(name)))?;
 
+    let server = PathBuf::from(redis.get_program());
     let redis = Redis::start(copy, redis)?;
     run_readme_program(&registry, copy, &redis.url())?;
     let megabytes = install_lockctl(&registry, &version, &redis.url())?;
-    test_example_backend(&registry, &copy.join("examples/backend"))?;
+    test_example_backend(&registry, &copy.join("examples/backend"), &server)?;
     document_facade(&registry)?;
     check_api_links(copy, &Registry::users_target()?.join("doc"), &version)?;
     Ok(format!("{} crates as {version}; lockctl has {megabytes:.1} MB", crates.len()))
@@ -140,14 +141,16 @@ fn install_lockctl(registry: &Registry, version: &str, url: &str) -> Result<f64>
 }
 
 /// Runs the example backend's suites on the packages, as a third party would.
-fn test_example_backend(registry: &Registry, backend: &Path) -> Result {
+fn test_example_backend(registry: &Registry, backend: &Path, server: &Path) -> Result {
     let manifest = backend.join("Cargo.toml");
     let text = without_tables(&read(&manifest)?, |header| header.starts_with("[patch."));
     fs::write(&manifest, text).map_err(|error| format!("{}: {error}", manifest.display()))?;
 
     // Most cases spend their time waiting for leases to expire.
     let test = "test --all-features --no-fail-fast -- --test-threads=16";
-    report::run_conformance(registry.users_cargo(backend, test)?)
+    let mut cargo = registry.users_cargo(backend, test)?;
+    cargo.env("REDIS_SERVER", server);
+    report::run_conformance(cargo)
 }
 
 /// Builds the facade's documentation as docs.rs does. That compiles every library.

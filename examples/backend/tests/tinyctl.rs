@@ -1,14 +1,18 @@
 //! The command line, on a store that has only exclusive locks and inspection.
 
+mod server;
+
 use std::process::Command;
 
-/// Runs a script in which `ctl` is `folderctl` on an empty store, and returns its code and output.
+use server::Server;
+
+/// Runs a script in which `ctl` is `tinyctl` on an empty store, and returns its code and output.
 fn run(script: &str) -> (Option<i32>, String) {
-    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start();
     let script = format!("exec 2>&1; ctl() {{ \"$0\" --url \"$URL\" \"$@\"; }}; {script}");
     let output = Command::new("sh")
-        .args(["-c", &script, env!("CARGO_BIN_EXE_folderctl")])
-        .env("URL", format!("folder://{}", folder.path().display()))
+        .args(["-c", &script, env!("CARGO_BIN_EXE_tinyctl")])
+        .env("URL", format!("tiny://{}", server.address))
         .output()
         .unwrap();
     (output.status.code(), String::from_utf8(output.stdout).unwrap())
@@ -40,7 +44,7 @@ fn missing_capabilities_and_stores_are_named() {
         ("ctl list", "list"),
         ("ctl run k --note me -- true", "metadata"),
         ("$0 --url memory:// list", "would not exclude"),
-        ("$0 --url redis://127.0.0.1:1 list", "available: folder"),
+        ("$0 --url redis://127.0.0.1:1 list", "available: tiny"),
     ] {
         let (code, output) = run(script);
         assert!(code == Some(78) && output.contains(message), "{script}: {code:?}: {output}");
