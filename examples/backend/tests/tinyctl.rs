@@ -35,7 +35,7 @@ fn store_can_be_checked() {
 #[test]
 fn help_lists_only_this_store() {
     let (_, help) = run("$0 --help");
-    assert!(help.contains("URL schemes: folder\n") && !help.contains("://"), "{help}");
+    assert!(help.contains("URL schemes: tiny\n") && !help.contains("://"), "{help}");
 }
 
 #[test]
