@@ -1,6 +1,7 @@
 //! Leader election.
 
 use std::fmt::Display;
+use std::mem::DropGuard;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -296,7 +297,7 @@ impl Candidate {
             });
 
             // A guard, in case this future is dropped or the work panics.
-            let end = Ended(&self.view);
+            let end = DropGuard::new(&self.view, |view| view.change(Leadership::Unknown));
             let ended = tokio::select! {
                 biased;
                 ended = turn => ended,
@@ -374,15 +375,6 @@ impl<'a> Reported<'a> {
 impl Drop for Reported<'_> {
     fn drop(&mut self) {
         self.set(Role::Stopped);
-    }
-}
-
-/// Resets the watched state when a term ends.
-struct Ended<'a>(&'a View);
-
-impl Drop for Ended<'_> {
-    fn drop(&mut self) {
-        self.0.change(Leadership::Unknown);
     }
 }
 

@@ -1,6 +1,7 @@
 //! One connection that all requests share.
 
 use std::fmt;
+use std::mem::DropGuard;
 use std::sync::{Arc, Mutex};
 
 use tokio::runtime::{self, Handle};
@@ -117,11 +118,16 @@ impl<C: Linked> Link<C> {
 
         // Connect in a task, so that connecting continues if the caller gives up.
         let opening = open(None);
-        let ending = Ending(Arc::downgrade(&slot));
+        // Fails the slot if the task panics, or is dropped with its runtime.
+        let ending = DropGuard::new(Arc::downgrade(&slot), |slot| {
+            if let Some(slot) = slot.upgrade().filter(|slot| slot.opened.borrow().is_none()) {
+                slot.opened.send_replace(Some(Err(interrupted())));
+            }
+        });
         let task = spawn(async move {
             let began = Instant::now();
             let opened = opening.await;
-            if let Some(slot) = ending.0.upgrade() {
+            if let Some(slot) = ending.upgrade() {
                 slot.probes.record_opening(began.elapsed());
                 lock(&slot.previous).take_if(|_| opened.is_ok());
                 slot.opened.send_replace(Some(opened.map(Arc::new)));
@@ -167,17 +173,6 @@ impl<C: Linked> LinkState<C> {
 impl<C> Drop for LinkState<C> {
     fn drop(&mut self) {
         lock(&self.task).iter().for_each(AbortHandle::abort);
-    }
-}
-
-/// Fails a slot whose task has panicked, or was dropped with its runtime.
-struct Ending<C>(std::sync::Weak<LinkState<C>>);
-
-impl<C> Drop for Ending<C> {
-    fn drop(&mut self) {
-        if let Some(slot) = self.0.upgrade().filter(|slot| slot.opened.borrow().is_none()) {
-            slot.opened.send_replace(Some(Err(interrupted())));
-        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! One runtime's connections to a server. They are replaced together, because whatever has closed or
 //! silenced one of them has probably done the same to the others.
 
-use std::mem;
-use std::sync::{Arc, Mutex, Weak};
+use std::mem::{self, DropGuard};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
@@ -40,7 +40,9 @@ impl<C: Send + 'static> Pool<C> {
             _ends_watch: ends_watch,
         });
 
-        let watch = RetireOnDrop(Arc::downgrade(&pool));
+        let watch = DropGuard::new(Arc::downgrade(&pool), |pool| {
+            pool.upgrade().iter().for_each(Linked::retire);
+        });
         spawn(async move {
             let _ = dropped.await;
             drop(watch);
@@ -110,14 +112,6 @@ impl<C: Send + 'static> Linked for Arc<Pool<C>> {
         self.ready.close();
         let idle = mem::take(&mut *lock(&self.idle));
         drop(idle);
-    }
-}
-
-struct RetireOnDrop<C: Send + 'static>(Weak<Pool<C>>);
-
-impl<C: Send + 'static> Drop for RetireOnDrop<C> {
-    fn drop(&mut self) {
-        self.0.upgrade().iter().for_each(Linked::retire);
     }
 }
 

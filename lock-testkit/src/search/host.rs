@@ -1,5 +1,6 @@
 //! What a process's client reports to the run, and the steps that its calls may take.
 
+use std::mem::DropGuard;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -33,7 +34,11 @@ impl Host for Link {
             }
         }
 
-        let _working = (!holds.is_empty()).then(|| Working::under(self, holds));
+        // The work leaves its locks even if it panics.
+        let _working = (!holds.is_empty()).then(|| {
+            locked(&world.history).enter(holds);
+            DropGuard::new(holds, |holds| locked(&world.history).leave(holds))
+        });
         poll(context);
         true
     }
@@ -61,24 +66,5 @@ impl Host for Link {
 
     fn delay_of_failure(&self, id: u64) -> Option<Duration> {
         locked(&self.world.history).delay_of_failure(id)
-    }
-}
-
-/// Marks a poll of the work under some locks, even if that panics.
-struct Working<'a> {
-    link: &'a Link,
-    holds: &'a [u64],
-}
-
-impl<'a> Working<'a> {
-    fn under(link: &'a Link, holds: &'a [u64]) -> Self {
-        locked(&link.world.history).enter(holds);
-        Self { link, holds }
-    }
-}
-
-impl Drop for Working<'_> {
-    fn drop(&mut self) {
-        locked(&self.link.world.history).leave(self.holds);
     }
 }

@@ -9,6 +9,7 @@ mod execution;
 mod helpers;
 
 use std::cell::Cell;
+use std::mem::DropGuard;
 use std::time::{Duration, Instant};
 
 use leasehold::{CancellationToken, Lease, LockClient};
@@ -178,7 +179,8 @@ impl<'a> Supervisor<'a> {
         }
         let mut forwarded = self.forwarded.lock().await;
         while forwarded.try_recv().is_ok() {} // these were meant for an earlier command
-        let _running = Running::enter(&self.phase);
+        self.phase.set(Phase::Running);
+        let _running = DropGuard::new(&self.phase, |phase| phase.set(Phase::Finished));
         say::end_progress();
 
         let variables = [variables, &[(IS_LOCAL, if self.is_local { "1" } else { "0" })]].concat();
@@ -240,21 +242,5 @@ impl<'a> Supervisor<'a> {
         if is_running {
             let _ = self.forward.send(Forwarded { delivery, is_shutdown });
         }
-    }
-}
-
-/// Keeps the phase at [`Phase::Running`] until it is dropped.
-struct Running<'a>(&'a Cell<Phase>);
-
-impl<'a> Running<'a> {
-    fn enter(phase: &'a Cell<Phase>) -> Self {
-        phase.set(Phase::Running);
-        Self(phase)
-    }
-}
-
-impl Drop for Running<'_> {
-    fn drop(&mut self) {
-        self.0.set(Phase::Finished);
     }
 }
