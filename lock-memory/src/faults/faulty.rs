@@ -1,7 +1,6 @@
 //! A provider wrapper that injects scripted faults into calls.
 
 use std::fmt;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 

@@ -131,6 +131,8 @@ fn invalid(message: String) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn time(text: &str) -> Duration {
@@ -205,7 +207,7 @@ mod tests {
             ("0 0 1-7 * */7", "Vixie"),
         ] {
             let found = differences(expression);
-            assert!(matches!(found[..], [one] if one.contains(dialect)), "{expression}: {found:?}");
+            assert_matches!(found[..], [one] if one.contains(dialect), "{expression}: {found:?}");
         }
         let plain = ["0 0 12 ? * FRI#2", "0 9 * * 1-5", "0 9 1,15 * 5", "0 0 */2 * *", "@daily"];
         for expression in plain.into_iter().chain(["0 0 9 1-7 * +MON", "0 0 9 */2 * ?"]) {

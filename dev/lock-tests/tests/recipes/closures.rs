@@ -1,5 +1,6 @@
 //! Closures that own or change their data, on the recipes that call them repeatedly.
 
+use std::assert_matches;
 use std::io;
 use std::time::Duration;
 
@@ -60,5 +61,5 @@ async fn leader_keeps_its_state_from_one_term_to_the_next() {
         Ok::<_, Error>(())
     });
     timeout(HOUR, lead).await.unwrap().unwrap();
-    assert!(matches!(terms[..], [first, second, third] if first < second && second < third));
+    assert_matches!(terms[..], [first, second, third] if first < second && second < third);
 }

@@ -1,5 +1,6 @@
 //! What protects the end of a run, whichever way the run ends.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::{CancellationToken, LockClient, Result};
@@ -129,10 +130,7 @@ async fn release_does_not_overtake_the_marker_of_a_cancelled_run() {
     let _ = replicas.first.run(Occurrence::named("1"), stop).await;
     for _ in 0..20 {
         let run = replicas.second.run(Occurrence::named("1"), |_| work(SECOND)).await.unwrap();
-        assert!(
-            matches!(run, Run::Skipped(Skipped::RunningElsewhere | Skipped::DoneAlready)),
-            "{run:?}"
-        );
+        assert_matches!(run, Run::Skipped(Skipped::RunningElsewhere | Skipped::DoneAlready));
         sleep(SECOND / 10).await;
     }
 }

@@ -1,5 +1,6 @@
 //! Tasks from `Lease::spawn`, in a job whose work is dropped or panics.
 
+use std::assert_matches;
 use std::future::pending;
 use std::time::Duration;
 
@@ -119,7 +120,7 @@ async fn task_that_outlasts_at_most_loses_the_lock_before_the_next_run() {
             let run = Started::new(call, exit, Some(at_most)).await;
 
             let loss = run.lease.lost().await;
-            assert!(matches!(loss, Some(Loss::MaxHold)), "{call:?}, {exit:?}: {loss:?}");
+            assert_matches!(loss, Some(Loss::MaxHold), "{call:?}, {exit:?}: {loss:?}");
             assert_eq!(run.at.elapsed(), at_most, "{call:?}, {exit:?}");
             let next = run.next_run().await;
             assert!(

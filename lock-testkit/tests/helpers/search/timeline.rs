@@ -1,5 +1,6 @@
 //! What a replay prints. The runs are in a child process, whose output can be read.
 
+use std::assert_matches;
 use std::cell::RefCell;
 use std::io;
 use std::panic::catch_unwind;
@@ -54,7 +55,7 @@ fn search_and_replay() {
         proptest::prop_assert!(numbers(&incidents).is_sorted_by(|a, b| a < b));
         Ok(())
     });
-    assert!(matches!(result, Err(TestError::Fail(..))), "{result:?}");
+    assert_matches!(result, Err(TestError::Fail(..)));
     assert_eq!(numbers(&[at(0, Expiry { key: "numbers" })]), [1, 1, 3]);
 }
 

@@ -1,5 +1,6 @@
 //! Which requests count as repeats, and what they get during and after the first one.
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -36,7 +37,7 @@ async fn responses_up_to_the_limit_are_replayed_byte_for_byte() {
         let first = response.clone();
         let reply =
             payments.request(&key).unscoped().run(async |_| Ok::<_, Error>(first)).await.unwrap();
-        assert!(matches!(reply, Reply::Fresh { stored: Ok(()), .. }));
+        assert_matches!(reply, Reply::Fresh { stored: Ok(()), .. });
         let reply = payments.request(key).unscoped().run(forbidden).await.unwrap();
         assert!(reply.is_replayed());
         assert_eq!(reply.into_result(), Ok(response));

@@ -1,5 +1,6 @@
 //! How a response is stored, and what happens if it cannot be.
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,7 @@ async fn response_is_stored_after_an_outage_that_outlasts_the_lease() {
     for verbs in [WRITES, &WRITES[1..]] {
         let world = world().await;
         let reply = send_into_outage(&world, 45 * SECOND, verbs).await;
-        assert!(matches!(reply, Reply::Fresh { stored: Ok(()), .. }), "{reply:?}");
+        assert_matches!(reply, Reply::Fresh { stored: Ok(()), .. });
         assert_eq!(send(world.request(), 2).await, Ok(1));
     }
 }
@@ -61,7 +62,7 @@ async fn lost_reply_to_the_write_is_not_a_conflict() {
     let world = world().await;
     world.faults.next(Verb::WriteValue, 1, Fault::LoseAnswer);
     let reply = world.request().run_json(async |_| Ok::<_, Error>(1)).await.unwrap();
-    assert!(matches!(reply, Reply::Fresh { stored: Ok(()), .. }), "{reply:?}");
+    assert_matches!(reply, Reply::Fresh { stored: Ok(()), .. });
 }
 
 /// Covers J7.
@@ -117,7 +118,7 @@ async fn response_that_cannot_be_replayed_never_reruns_the_work() {
     );
     let infinite = async |_| Ok::<_, Error>(f64::INFINITY);
     let reply = payments.request("infinite").unscoped().run_json(infinite).await.unwrap();
-    assert!(matches!(reply, Reply::Fresh { stored: Err(_), .. }), "{reply:?}");
+    assert_matches!(reply, Reply::Fresh { stored: Err(_), .. });
     for key in ["large", "map", "old", "infinite"] {
         assert_eq!(
             send(payments.request(key).unscoped(), 1).await,

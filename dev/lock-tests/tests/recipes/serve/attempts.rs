@@ -1,5 +1,6 @@
 //! Failures, crashes, outages and shutdowns during an attempt.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::ErrorKind;
@@ -92,7 +93,7 @@ async fn outage_while_recording_a_success_is_reported_promptly() {
         replica.faults.always(verb, Fault::unavailable());
         world.until(HOUR + 20 * SECOND).await;
         let events = replica.events().await;
-        assert!(matches!(&events[..], [one] if one.starts_with("retrying")), "{events:?}");
+        assert_matches!(&events[..], [one] if one.starts_with("retrying"));
     }
 }
 
