@@ -79,7 +79,8 @@ impl<C: Send + 'static> Connections<C> {
     ///
     /// `connect` should wait for a response from the server, such as its greeting, because a server
     /// that hangs still accepts TCP connections. It is given ten seconds, even if the request that
-    /// needed the connection has timed out.
+    /// needed the connection has timed out. To honour a shorter `connect_timeout`, apply it inside
+    /// `connect`. Its errors always get [`Effect::NotApplied`].
     pub fn new<F>(connect: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<C>> + Send + 'static,
