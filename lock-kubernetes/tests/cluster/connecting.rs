@@ -106,7 +106,7 @@ async fn unusable_kubeconfigs_are_explained_without_their_secrets() {
         (&token, plugin("echo $SECRET; exit 3"), ErrorKind::Denied, "plugin failed"),
         (&token, plugin("echo $SECRET"), ErrorKind::Denied, "returned no credentials"),
         (&token, "tokenFile: /no/such/file".into(), ErrorKind::Denied, "/no/such/file"),
-        (&token, "tokenFile: /dev/zero".into(), ErrorKind::Denied, "larger than 16 MiB"),
+        (&token, "tokenFile: /dev/zero".into(), ErrorKind::Denied, "larger than 1 MiB"),
         (&token, "tokenFile: /dev/null".into(), ErrorKind::Denied, "`/dev/null` is empty"),
         (&token, format!("token: \"{WRONG}\\n.\""), ErrorKind::Denied, "a single line"),
         (&token, "client-key: /dev/zero".into(), ErrorKind::Misconfigured, "larger than 16 MiB"),
