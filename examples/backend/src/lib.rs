@@ -70,7 +70,7 @@ struct TinyLock {
 impl TinyLock {
     async fn run(&self, operation: &str, ttl: Duration) -> Result<Reply> {
         let owner = self.claim.owner_token().expose();
-        self.store.run(operation, self.claim.key(), &owner, ttl).await
+        self.store.run(operation, self.claim.key(), owner, ttl).await
     }
 }
 
