@@ -5,7 +5,7 @@
 
 use std::{fs, path::Path};
 
-use super::session::Session;
+use super::{servers, session::Session};
 use crate::{
     releases,
     run::{self, Result, cargo, command, try_all},
@@ -19,7 +19,7 @@ const PROGRAMS: [&str; 5] = ["*.md", "docs", "examples", "*/examples/*", ":!dev"
 ///
 /// Empty this list after each release.
 const UPGRADE_STEPS: [(&str, &str, &str); 1] =
-    [("examples/backend/Cargo.toml", r#""0.3""#, r#""0.4""#)];
+    [("examples/backend/Cargo.toml", r#""0.4""#, r#""0.5""#)];
 
 const EXAMPLES: &str = "-p examples -p recipes -p service -p tasks";
 
@@ -40,8 +40,11 @@ pub(super) fn run(session: &mut Session) -> Result<String> {
     // Most cases spend their time waiting for leases to expire.
     commands.push("test --manifest-path examples/backend/Cargo.toml -- --test-threads=16".into());
 
+    servers::ensure(&[servers::REDIS])?;
+    let redis = servers::redis()?;
     try_all(commands, |words| {
         let mut cargo = cargo(&words);
+        cargo.env("REDIS_SERVER", redis.get_program());
         cargo.current_dir(&tree).env("CARGO_TARGET_DIR", root.join("target"));
         session.run(cargo)
     })?;
