@@ -13,9 +13,11 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use lock_core::clock::SystemClock;
 use lock_core::{Acquire, LockClient};
 use lock_memory::MemoryProvider;
+use lock_recipes::LockSet;
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::Targets;
@@ -23,7 +25,7 @@ use tracing_subscriber::fmt::FormatFields as _;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 
-use real_time::{TICK, TIMEOUT, block_until, block_until_renewed, lock, runtime};
+use real_time::{TICK, TIMEOUT, block_until, block_until_renewed, hooked_client, lock, runtime};
 
 /// The subscriber waits for this, as it would for `stdout`.
 static OUTPUT: Mutex<()> = Mutex::new(());
@@ -144,46 +146,64 @@ fn drain_flushes_lines_with_their_fields_despite_a_panic() {
     block_until_renewed(&guard);
 }
 
-/// Describes a lock that is lost at its first renewal, which logs a slow line before that.
-fn doomed_lock() -> Acquire {
-    let fails = || async {
+/// Creates a client whose renewals fail, and log a slow line before that.
+fn doomed_client() -> LockClient {
+    hooked_client(|| async {
         tracing::warn!("slow");
         panic!("the backend fails");
-    };
-    lock(fails).max_renewal_failures(NonZeroU32::MIN)
+    })
+}
+
+/// Makes a lock count as lost when its first renewal fails.
+fn fragile(lock: Acquire) -> Acquire {
+    lock.renew_every(TICK).max_renewal_failures(NonZeroU32::MIN)
 }
 
 /// Covers G2.
 #[test]
-fn loss_is_logged_once_before_the_holder_can_exit() {
+fn loss_is_logged_once_before_run_or_drain_returns() {
     let _turn = begin();
     runtime().block_on(async {
-        let guard = doomed_lock().acquire().await.unwrap();
+        let locks = doomed_client();
+        let guard = fragile(locks.lock("guard")).acquire().await.unwrap();
         assert!(guard.lost().await.is_some());
+        locks.drain().await;
         assert_eq!(count("lost provider="), 1);
 
-        assert!(doomed_lock().run(|_| pending::<()>()).await.unwrap_err().is_lost());
+        let lock = fragile(locks.lock("lock"));
+        assert!(lock.run(|_| pending::<()>()).await.unwrap_err().is_lost());
         assert_eq!(count("lost provider="), 2);
 
+        let set = LockSet::new(&locks, ["set"]).each(fragile);
+        assert!(set.run(|_| pending::<()>()).await.unwrap_err().is_lost());
+        assert_eq!(count("lost provider="), 3);
+
         drop(guard);
-        client().drain().await;
-        assert_eq!(count("lost provider="), 2);
+        locks.drain().await;
+        assert_eq!(count("lost provider="), 3);
     });
 }
 
+/// A loop that selects on a new `lost()` each time would otherwise go on working.
+///
 /// Covers G2.
 #[test]
-fn stuck_subscriber_does_not_hide_a_loss() {
+fn loss_is_ready_at_the_first_poll_while_the_subscriber_is_stuck() {
     let _turn = begin();
     let home = runtime();
-    let guard = home.block_on(doomed_lock().no_renewal().acquire()).unwrap();
+    let locks = doomed_client();
+    let set = LockSet::new(&locks, ["k"]).each(|lock| fragile(lock).renew_every(50 * TICK));
+    let set = home.block_on(set.acquire()).unwrap();
 
     let output = OUTPUT.lock();
+    let logged = count("lost provider=");
+    block_until(|| !set.is_held());
     home.block_on(async {
-        guard.auto_renew();
-        assert!(tokio::time::timeout(TIMEOUT, guard.lost()).await.unwrap().is_some());
+        assert!(set.leases()[0].lost().now_or_never().flatten().is_some());
+        assert!(set.lost().now_or_never().is_some());
     });
-    assert_eq!(count("lost provider="), 0);
+    assert_eq!(count("lost provider="), logged);
+
     drop(output);
     block_until(|| count("lost provider=") == 1);
 }

@@ -200,7 +200,7 @@ impl Lease {
     /// Like [`lost_error`](Self::lost_error), once the work has stopped and the loss is in the log.
     pub(super) async fn logged_error(&self) -> Error {
         let error = self.lost_error();
-        Box::pin(self.hold.wait_for_log(Duration::MAX)).await;
+        self.hold.wait_for_log().await;
         error
     }
 
@@ -305,8 +305,8 @@ impl Lease {
     /// margin](crate::ClientBuilder::stop_margin) *before* it can expire on the backend (guarantee
     /// G2). If the lock has already been lost, it resolves immediately.
     ///
-    /// The loss has been logged by then, so the program may exit at once. If the `tracing` subscriber
-    /// is stuck on another thread, this waits for half of that margin, and a second at most.
+    /// This does not wait for the warning about the loss to reach the log. Await
+    /// [`drain`](crate::LockClient::drain) before the program exits.
     ///
     /// # Cancel safety
     ///
@@ -333,9 +333,6 @@ impl Lease {
     pub async fn lost(&self) -> Option<Loss> {
         match self.hold.wait_for_end().await {
             HoldOutcome::Lost(loss) => {
-                // The caller needs the rest of the margin to stop its work.
-                let margin = self.hold.bound.engine.margins.stop(self.hold.ttl());
-                Box::pin(self.hold.wait_for_log(margin / 2)).await;
                 self.hold.record_told();
                 Some(loss)
             }

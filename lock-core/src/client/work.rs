@@ -89,15 +89,15 @@ impl Drop for Unfinished<'_> {
     }
 }
 
-/// Releases a lock after [`run_work`]. If tasks are still running, this returns at once and leaves
-/// the release to them.
+/// Releases a lock after [`run_work`]. If tasks are still running, this leaves the release to
+/// them. A loss is in the log when this returns.
 ///
 /// # Errors
 ///
 /// Fails only if the lock was lost. Any other failure is retried in the background.
 pub async fn release_after_work(guard: LockGuard) -> Result<()> {
-    if tasks::are_running(&guard.hold) {
-        return Ok(());
-    }
-    guard.hold.release().await.or_else(|error| if error.is_lost() { Err(error) } else { Ok(()) })
+    let released =
+        if tasks::are_running(&guard.hold) { Ok(()) } else { guard.hold.release().await };
+    guard.hold.wait_for_log().await;
+    released.or_else(|error| if error.is_lost() { Err(error) } else { Ok(()) })
 }

@@ -21,6 +21,7 @@
 //!
 //! A loss ends the hold too. It sends nothing and settles nothing, so the guard still releases.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 
 use super::hold::Hold;
@@ -36,7 +37,7 @@ use crate::engine::wait_queue::WakeHead;
 use crate::error::{Error, ErrorKind, Operation, Result};
 use crate::limiter::Priority;
 use crate::loss::Loss;
-use crate::observe::{EventKind, HoldOutcome};
+use crate::observe::{Counters, EventKind, HoldOutcome};
 
 impl Hold {
     /// Releases once, failing with [`ErrorKind::Lost`] if the lock had already been lost (guarantee
@@ -180,10 +181,14 @@ impl Hold {
             self.renewal_queues.remove(&self.bound);
         }
         let is_loss = matches!(outcome, HoldOutcome::Lost(_));
-        if is_loss {
+        // The holder may call `drain` as soon as it knows, before this thread has logged the loss.
+        let _unlogged = is_loss.then(|| {
             let line = PendingLine { since: self.now(), is_queued: false };
             state.cold.get_or_insert_default().pending_line = Some(line);
-        }
+            let counters = &self.bound.engine.source.counters;
+            counters.begin_background();
+            DropGuard::new(counters, Counters::end_background)
+        });
         let cancellation = state.cold.as_ref().and_then(|cold| cold.cancellation.clone());
         drop(state);
         self.changed.notify_waiters();

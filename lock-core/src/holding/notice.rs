@@ -1,7 +1,6 @@
 //! Telling the application that a lock is lost, and remembering that it knows.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -71,10 +70,11 @@ impl Hold {
         self.changed.notify_waiters();
     }
 
-    /// Waits until the loss is in the log, because the caller may exit as soon as it learns of it.
+    /// Waits until any loss is in the log, because the caller may exit as soon as it learns of it.
+    /// The work must have stopped already, since nothing may delay that.
     ///
-    /// The subscriber may be stuck, so this gives up once `limit` has passed since the loss.
-    pub(crate) async fn wait_for_log(&self, limit: Duration) {
+    /// The subscriber may be stuck, so this gives up soon after the loss.
+    pub(crate) async fn wait_for_log(&self) {
         let line = || self.state().cold.as_ref().and_then(|cold| cold.pending_line);
         let Some(PendingLine { since, .. }) = line() else { return };
 
@@ -85,11 +85,11 @@ impl Hold {
                 self.state().cold.get_or_insert_default().pending_line = None;
             }
         };
-        let give_up = since.after(limit.min(log::FLUSH_TIMEOUT));
+        let give_up = since.after(log::FLUSH_TIMEOUT);
         if self.now() < give_up {
             tokio::select! {
                 biased;
-                () = written => {}
+                () = Box::pin(written) => {}
                 () = self.bound.engine.clock.sleep_until(give_up) => {}
             }
         }

@@ -45,7 +45,7 @@ pub(crate) struct Counters {
     standby: AtomicUsize,
     /// Holds whose end has not been reported yet.
     held: AtomicUsize,
-    /// Releases and undos running in the background.
+    /// Releases and undos running in the background, and losses that are being reported.
     background: AtomicUsize,
     /// Notified when `background` decreases.
     background_done: Notify,

@@ -81,6 +81,7 @@ mod recipe;
 mod request;
 
 pub use crate::error::{Effort, Operation};
+pub(crate) use counts::Counters;
 pub use counts::Counts;
 pub use event::{AcquireOutcome, Event, EventKind, HoldOutcome};
 pub(crate) use event::{Source, Subject};

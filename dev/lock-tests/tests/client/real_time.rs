@@ -66,9 +66,16 @@ pub(crate) fn fallible_lock<F>(before_renewal: impl Fn() -> F + Send + Sync + 's
 where
     F: Future<Output = Result<()>> + Send + 'static,
 {
+    hooked_client(before_renewal).lock("k").renew_every(TICK)
+}
+
+/// Creates the client of [`fallible_lock`].
+pub(crate) fn hooked_client<F>(before_renewal: impl Fn() -> F + Send + Sync + 'static) -> LockClient
+where
+    F: Future<Output = Result<()>> + Send + 'static,
+{
     let store = MemoryProvider::builder().clock(SystemClock).build();
-    let store = Hooked(store, Arc::new(move || Box::pin(before_renewal())));
-    LockClient::new(store).lock("k").renew_every(TICK)
+    LockClient::new(Hooked(store, Arc::new(move || Box::pin(before_renewal()))))
 }
 
 pub(crate) fn runtime() -> Runtime {
