@@ -19,33 +19,22 @@ const SERVER: &str = "
     CONCAT_WS(' ', @@hostname, @@port, @@datadir, /*!80000 @@server_uuid, */
         UUID_SHORT() >> 24, RIGHT(UUID(), 17), DATABASE())";
 
-/// Whether the server is not one of several primaries, as in Galera or in Group Replication. Those
-/// lag behind each other, although they are writable.
-const IS_ONLY_PRIMARY: &str = "
-    NOT EXISTS (
-        SELECT 1 FROM /*M! information_schema.global_variables */
-            /*!80000 performance_schema.global_variables */
-        WHERE variable_name = 'wsrep_on' AND variable_value = 'ON'
-            OR variable_name = 'group_replication_single_primary_mode' AND variable_value = 'OFF')";
-
 /// Describes the provider, with what only the server knows. A proxy may reject the query, which must
 /// not prevent connecting.
 pub(crate) async fn identified(
     config: &MysqlConfig,
     connections: &Arc<Connections>,
 ) -> Option<ProviderInfo> {
-    let query = Statement::new(format!("SELECT {SERVER}, {IS_ONLY_PRIMARY}"), vec![]);
+    let query = Statement::new(format!("SELECT {SERVER}"), vec![]);
     let response = connections.execute(query).await.ok()?;
-    let (server, is_only_primary): (String, bool) = response.decode().ok()?.pop()?;
-
-    // Each read has a new snapshot, and fails on a read-only server. The sessions of an
-    // application's pool are beyond our control.
-    let has_current_reads = is_only_primary && config.server().is_some();
-    let info = info(config, connections.server()).with_current_reads(has_current_reads);
-    Some(info.with_store_id(format!("mysql {server}")))
+    let server: String = response.decode().ok()?.pop()?;
+    Some(info(config, connections.server()).with_store_id(format!("mysql {server}")))
 }
 
 /// Describes the provider, with the alias that is known without connecting.
+///
+/// Reads are never declared current, because a client cannot see whether a proxy sends them to a
+/// replica, or whether the server is one of several primaries.
 pub(crate) fn info(config: &MysqlConfig, server: Option<&Opts>) -> ProviderInfo {
     let info = ProviderInfo::new("mysql").with_max_requests(config.connections);
     let Some(server) = server else { return info };

@@ -8,7 +8,7 @@ use lock_core::{ErrorKind, LockProvider as _};
 use lock_harness::Proxy;
 use lock_harness::mysql::Server;
 use lock_mysql::MysqlConfig;
-use lock_mysql::mysql_async::{OptsBuilder, Pool};
+use lock_mysql::mysql_async::OptsBuilder;
 
 use crate::support::{Connect as _, claim, configs, connect_error, grant, provider};
 use crate::switchover::switch_over;
@@ -121,11 +121,10 @@ async fn holders_and_waiters_follow_a_planned_switchover() {
     switch_over(|lock| lock.ttl(ttl).renew_every(interval), Duration::ZERO).await;
 }
 
+/// A proxy may send them to a replica that lags, and `Once` would then repeat its work.
 #[tokio::test]
-async fn reads_are_declared_current_only_on_the_providers_own_connections() {
-    let server = Server::common();
-    let own = provider(MysqlConfig::new(server.opts())).await;
-    assert!(own.info().has_current_reads());
-    let borrowed = provider(MysqlConfig::pool(Pool::new(server.opts()))).await;
-    assert!(!borrowed.info().has_current_reads());
+async fn reads_are_not_declared_current() {
+    let provider = provider(MysqlConfig::new(Server::common().opts())).await;
+    assert!(provider.info().store_id().is_some());
+    assert!(!provider.info().has_current_reads());
 }
