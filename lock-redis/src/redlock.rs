@@ -18,7 +18,6 @@ use crate::config::RedisConfig;
 use crate::config::url::{OPTION_ALIASES, TLS_OPTIONS, URL_OPTIONS};
 use crate::error::{at, misconfigured};
 use crate::net::checks::{NodeProcesses, ServerChecks};
-use crate::ops::batch::may_coalesce;
 use crate::provider::RedisProvider;
 
 /// The default settle period, during which a node without a mark grants nothing.
@@ -238,11 +237,7 @@ impl NodeBatch for RedisProvider {
         operations: &[BatchOperation],
         floor: Option<FencingToken>,
     ) -> Result<Vec<Option<BatchResponse>>> {
-        // A node that was down at first has not identified itself until a request has reached it.
-        match may_coalesce(&self.store.links) {
-            true => self.store.apply_batch(operations, floor).await,
-            false => Ok(vec![None; operations.len()]),
-        }
+        self.store.apply_batch(operations, floor).await
     }
 }
 

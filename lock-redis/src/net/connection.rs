@@ -82,6 +82,12 @@ impl Connection {
         self.slot.lock().database.clone()
     }
 
+    /// Returns whether the most recent connection was to an identified server with all the keys.
+    pub(crate) fn is_single_server(&self) -> bool {
+        let state = self.slot.lock();
+        state.database.is_some() && state.process.as_ref().is_some_and(|one| !one.is_sharded)
+    }
+
     /// Returns the server process of the most recent connection, if it was checked.
     #[cfg(feature = "deadpool")]
     pub(crate) fn process(&self) -> Option<Arc<Process>> {

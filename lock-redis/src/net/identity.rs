@@ -13,6 +13,8 @@ pub(crate) struct Process {
     /// The uptime at `seen`. `None` if the server does not report it, or has been a replica.
     uptime: Option<Duration>,
     seen: Instant,
+    /// Whether it reports `cluster_enabled`, as Envoy does even in front of plain servers.
+    pub(super) is_sharded: bool,
 }
 
 impl Process {
@@ -25,7 +27,9 @@ impl Process {
         // The server subtracts whole seconds, which can add almost one.
         let seconds = info.get::<u64>("uptime_in_seconds").filter(|_| !was_replica);
         let uptime = seconds.map(|seconds| Duration::from_secs(seconds.saturating_sub(1)));
-        Self { run_id: info.get("run_id").unwrap_or_default(), uptime, seen: Instant::now() }
+        let run_id = info.get("run_id").unwrap_or_default();
+        let is_sharded = info.get::<u8>("cluster_enabled") == Some(1);
+        Self { run_id, uptime, seen: Instant::now(), is_sharded }
     }
 
     pub(crate) fn run_id(&self) -> &str {

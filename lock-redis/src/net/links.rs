@@ -231,9 +231,9 @@ impl Links {
     }
 
     /// Whether a single server has identified itself on either connection.
-    pub(crate) fn is_identified(&self) -> bool {
+    pub(crate) fn is_single_server(&self) -> bool {
         [&self.hold, &self.acquire].into_iter().any(|transport| {
-            matches!(transport, Transport::Connection(connection) if connection.database().is_some())
+            matches!(transport, Transport::Connection(connection) if connection.is_single_server())
         })
     }
 

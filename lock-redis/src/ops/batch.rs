@@ -18,11 +18,11 @@ use crate::wait::waiters::letter;
 /// Returns whether acquisitions and releases may share a script call on these open connections.
 ///
 /// Some sharding proxies run a script on the shard of its first key without checking the others,
-/// where a batch would grant keys that are held elsewhere. The server must therefore have
-/// identified itself, unless it is a cluster. With `replicas`, a batch would have to wait for them
-/// and fail without them, which a release must never do.
+/// where a batch would grant keys that are held elsewhere. Outside Redis Cluster, the server must
+/// therefore have identified itself, and not as part of a cluster. With `replicas`, a batch would
+/// have to wait for them and fail without them, which a release must never do.
 pub(crate) fn may_coalesce(links: &Links) -> bool {
-    (links.is_cluster() || links.is_identified()) && links.replicas() == 0
+    (links.is_cluster() || links.is_single_server()) && links.replicas() == 0
 }
 
 /// An operation that is sent to `apply_batch.lua`.
@@ -59,6 +59,11 @@ impl Store {
         operations: &[BatchOperation],
         floor: Option<FencingToken>,
     ) -> Result<Vec<Option<BatchResponse>>> {
+        // The address may lead to another server by now, or a quorum's node may have been down.
+        if !may_coalesce(&self.links) {
+            return Ok(vec![None; operations.len()]);
+        }
+
         let mut acquisitions = Vec::with_capacity(operations.len());
         let mut releases = Vec::with_capacity(operations.len());
         let mut seen = HashSet::with_capacity(operations.len());

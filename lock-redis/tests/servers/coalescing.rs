@@ -6,11 +6,11 @@ use lock_core::backend::BatchOperation::{Acquire, Release};
 use lock_core::backend::{BatchOperation, BatchResponse, Claim, MAX_BATCH, Mode};
 use lock_core::{LockClient, LockProvider as _};
 use lock_harness::redis::{Cluster, Server};
-use lock_redis::{RedisOptions, RedisProvider};
+use lock_redis::{RedisOptions, RedisProvider, RedlockConfig};
 use lock_testkit::internals::batches::held;
 use tokio::task::JoinSet;
 
-use crate::support::{Connect as _, soon, until};
+use crate::support::{Connect as _, config_of, soon, without_info_fields};
 
 const TTL: Duration = Duration::from_secs(600);
 
@@ -193,15 +193,33 @@ async fn cluster_applies_a_batch_unless_its_slot_is_migrating() {
     assert_eq!(apply(&provider, &batch).await, ["skipped"; 2]);
 }
 
-/// A single-node cluster stands in for a sharded service behind one address.
+/// Envoy reports the same, and runs each script on the shard of its first key.
+///
+/// Covers T4, E1.
+#[tokio::test]
+async fn server_that_reports_a_cluster_gets_no_batches_outside_one() {
+    let node = Cluster::single_node();
+    assert!(node.provider().await.as_batch().is_none());
+
+    let pool = deadpool_redis::Config::from_url(node.url()).create_pool(None).unwrap();
+    let pooled = RedisProvider::with_pool(pool, RedisOptions::new()).await.unwrap();
+    assert!(pooled.as_batch().is_none());
+
+    // The cluster would accept this batch, because its keys are in one slot.
+    let quorum = RedlockConfig::new([node.config()]).connect().await.unwrap();
+    let batch = [acquire("{t}a"), acquire("{t}b")];
+    let responses = soon(quorum.as_batch().unwrap().apply_batch(&batch)).await.unwrap();
+    assert_eq!(responses, [None, None]);
+}
+
+/// A single-node cluster that does not say so stands in for a sharded service behind one address.
 ///
 /// Covers T4, B-L33.
 #[tokio::test]
 async fn cross_slot_error_skips_the_batch_and_splits_the_group() {
-    let server = Server::with(&["--cluster-enabled", "yes", "--cluster-port", "BUS"]);
-    server.command("CLUSTER ADDSLOTSRANGE 0 16383");
-    until(|| server.command("CLUSTER INFO").contains("cluster_state:ok")).await;
-    let provider = server.provider().await;
+    let node = Cluster::single_node();
+    let service = without_info_fields(&node, &["cluster_enabled"]);
+    let provider = RedisProvider::connect(config_of(&service)).await.unwrap();
     let batch = [acquire("a"), release(&provider, "b").await];
     assert_eq!(apply(&provider, &batch).await, ["skipped"; 2]);
     let [one, other] = batch.map(|one| provider.as_batch().unwrap().group(one.claim().key()));
