@@ -186,16 +186,18 @@ impl<'a> Releaser<'a> {
         slot: &mut Slot<'_>,
     ) -> Result<ReleaseOutcome> {
         let bound = &self.hold.bound;
-        // Each permit of a semaphore has its own chain, but one break serves for all of them.
         let is_long_ago = |since| self.hold.now().since(since) >= Transfer::LONGEST_UNBROKEN;
-        let break_is_due = chain.since != Moment::NEVER
-            && is_long_ago(chain.since)
-            && bound.engine.wait_queues.last_break(bound.key()).is_none_or(is_long_ago);
+        let is_long = chain.since != Moment::NEVER && is_long_ago(chain.since);
+        // Each permit of a semaphore has its own chain. One break serves for all of them, but
+        // other clients' waiters need every chain to end.
+        let break_is_due =
+            is_long && bound.engine.wait_queues.last_break(bound.key()).is_none_or(is_long_ago);
+        let chain_ends = break_is_due || is_long && chain.bypasses > 0;
 
         // A hold with stray requests needs several releases, so it cannot be handed over.
         if !stray
             && bound.engine.wait_queues.has(bound.key())
-            && !break_is_due
+            && !chain_ends
             && let Some((hand_over, successor)) = self.pick_successor(chain)
             && let Some(outcome) =
                 Box::pin(self.hand_over_to(hand_over, successor, chain, slot)).await?

@@ -159,6 +159,16 @@ async fn busy_permits_starve_neither_another_client_nor_a_writer() {
     }
 }
 
+/// Covers M3.
+#[tokio::test(start_paused = true)]
+async fn backlog_of_long_holds_delays_a_writer_by_a_few_of_them() {
+    let site = Site::new();
+    let hold = 2 * SECOND;
+    keep_busy(&site.far.semaphore("k", 50).wait_forever(), 1_000, hold);
+    sleep(5 * SECOND).await;
+    site.near.lock("k").wait_at_most(4 * hold).acquire().await.unwrap().release().await.unwrap();
+}
+
 /// The head's attempts are slow, so a release finds it asking each time.
 ///
 /// Covers M3.
