@@ -14,6 +14,8 @@ pub(super) struct UndoState {
     pub(super) in_flight: bool,
     /// A request finished with an unknown outcome, so a copy of it may take effect late.
     pub(super) stray: bool,
+    /// That request was a batch, of which the lock object knows nothing.
+    pub(super) stray_batch: bool,
     /// The owner may be in the store's queue, which can grant it the key at any time.
     pub(super) in_store: bool,
     /// A hold was created and is now responsible for any cleanup.
@@ -41,10 +43,10 @@ impl Acquisition {
         Ok(())
     }
 
-    /// Continues with a new lock object for an owner that a hand-over has named.
+    /// Continues with a new lock object for an owner that a hand-over or a batch has named.
     ///
     /// A backend may skip the release of an object whose attempts have only read. That object knows
-    /// nothing of the hand-over, which may not even have reached the backend yet.
+    /// nothing of the other request, which may not even have reached the backend yet.
     pub(super) fn forget_attempts(&mut self) {
         if self.attempts > 0 {
             self.bound.rebind(self.bound.claim.clone());
@@ -54,11 +56,11 @@ impl Acquisition {
     /// Undoes, in the background, whatever this owner may have left in the store.
     pub(super) fn undo(&mut self) {
         let picked = self.waiter.take().map_or(Picked::Never, Waiter::leave);
-        let UndoState { in_flight, stray, in_store, granted } =
+        let UndoState { in_flight, stray, stray_batch, in_store, granted } =
             std::mem::take(&mut self.undo_state);
         let uncertain = in_flight || stray || picked == Picked::Pending;
         if !granted && (uncertain || in_store) {
-            if picked != Picked::Never {
+            if picked != Picked::Never || stray_batch {
                 self.forget_attempts();
             }
             self.bound.undo(Undo { may_be_queued: in_store, is_reported: uncertain });

@@ -14,8 +14,9 @@ use crate::contract::register::{Found, NewRecord};
 /// [`MAX_BATCH`](lock_core::backend::MAX_BATCH) distinct names, in ascending order.
 ///
 /// The provider coalesces only if the store also declares
-/// [record locks](crate::Limits::with_record_locks). Every abandoned attempt then has to be undone
-/// with a write, and without record locks those writes could keep a holder from renewing.
+/// [record locks](crate::Limits::with_record_locks). Every attempt in an abandoned batch has to be
+/// undone with a write, and without record locks those writes could keep a holder from
+/// renewing.
 ///
 /// # For implementors
 ///

@@ -155,12 +155,44 @@ async fn grant_that_ends_before_it_is_read_back_has_an_unknown_effect() {
 
 /// Covers U1.
 #[tokio::test(start_paused = true)]
-async fn client_that_has_sent_no_batch_does_not_undo_a_cancelled_read() {
+async fn cancelled_read_is_not_undone_even_after_a_batch() {
     let server = start();
-    let locks = LockClient::new(server.connect(ROUND_TRIP).provider);
+    let client = server.connect(ROUND_TRIP);
+    send(&client, &[Acquire(claim("other"))]).await.unwrap();
+
+    let locks = LockClient::new(client.provider);
     tokio::time::timeout(ms(5), locks.lock("k").try_acquire()).await.unwrap_err();
     locks.drain().await;
-    assert!(server.state().rows.is_empty());
+    assert!(!server.state().rows.contains_key("k"));
+}
+
+/// The batch fails with its write still in flight, and the individual attempts only read.
+///
+/// Covers T4, U1.
+#[tokio::test(start_paused = true)]
+async fn undo_that_overtakes_its_batch_keeps_it_from_taking_the_key() {
+    let server = start();
+    let rival = server.connect(0);
+    let locks = LockClient::new(server.connect(ROUND_TRIP).provider);
+    let mut attempts = JoinSet::new();
+    // The first two are sent individually.
+    let keys = ["first", "second", "k", "other"];
+    for key in keys {
+        rival.cycle(key, Mode::Exclusive).await;
+    }
+    for key in keys {
+        attempts.spawn(locks.lock(key).try_acquire());
+    }
+
+    server.state().late_swaps = Some(Vec::new());
+    sleep(AFTER_THE_WRITE + ms(5)).await;
+    let late = server.state().late_swaps.take().unwrap();
+    assert!(late.iter().any(|one| one.name == "k"));
+    attempts.shutdown().await;
+    locks.drain().await;
+
+    server.state().swap_all(late);
+    rival.hold("k", Mode::Exclusive).await;
 }
 
 /// The batch fails after granting the keys, and the individual attempts that follow only read.
