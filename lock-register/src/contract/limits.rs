@@ -68,6 +68,7 @@ impl Limits {
     ///
     /// Without that, the waiters' writes could keep a holder from renewing. Waiters therefore stay
     /// out of a key's queue for a while after several have given up, at the cost of their order.
+    /// With record locks, they do so only while the queue's latest grant is unconfirmed.
     #[must_use]
     pub fn with_record_locks(mut self, has_them: bool) -> Self {
         self.has_record_locks = has_them;

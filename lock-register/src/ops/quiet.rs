@@ -5,7 +5,8 @@
 //! already shows how often that happens.
 //!
 //! The same writes can stop anyone from acquiring a free key. Waiters join the queue faster than
-//! they can leave it, so every grant goes to one that has already given up.
+//! they can leave it, so every grant goes to one that has already given up. Record locks do not
+//! prevent that.
 
 use lock_core::backend::{Mode, Release, Signal};
 
@@ -26,12 +27,17 @@ impl Record {
     /// `time`.
     pub(crate) fn takes_waiters(&self, limits: Limits, time: &Time) -> bool {
         let [lease] = &*self.holders else { return true };
-        if limits.has_record_locks() || lease.mode() != Mode::Exclusive {
+        if lease.mode() != Mode::Exclusive {
             return true;
         }
         if lease.offered.is_some() {
             let period = micros(Signal::CONFIRM_WINDOW) * WINDOWS_WHILE_OFFERED;
             return self.departures(period, time) < MAX_DEPARTURES;
+        }
+
+        // A holder that can lock the record needs no protection.
+        if limits.has_record_locks() {
+            return true;
         }
         // An automatic renewal should have succeeded by now, so it may be losing its races.
         let is_late = lease.ends <= time.expiry(lease.ttl / 20 * 11);
@@ -57,7 +63,12 @@ mod tests {
     /// Covers G5.
     #[test]
     fn queue_stays_closed_while_it_grants_the_key_to_impatient_waiters() {
-        let limits = Limits::default().with_record_locks(false);
+        for has_record_locks in [false, true] {
+            stays_closed(Limits::default().with_record_locks(has_record_locks));
+        }
+    }
+
+    fn stays_closed(limits: Limits) {
         let at = |millis| Time::of_day(Duration::from_millis(millis));
         let claim = || Claim::mint("k", Duration::from_secs(10)).unwrap();
         let request = Request { floor: 0, queues_as: Some(1) };

@@ -143,6 +143,33 @@ async fn impatient_readers_time_out_on_a_record_that_their_rivals_keep_locked() 
     }
 }
 
+/// They join the queue faster than they can leave it, so its grants go to those who have left.
+///
+/// Covers M3.
+#[tokio::test(start_paused = true)]
+async fn impatient_crowd_keeps_the_key_in_use_and_lets_a_patient_waiter_in() {
+    fastrand::seed(1);
+    let server = Server::cheap();
+    let mut crowd = JoinSet::new();
+    for _ in 0..12 {
+        let lock = server.queueing_client(20).lock("k").wait_at_most(ms(500));
+        crowd.spawn(async move {
+            let end = Instant::now() + secs(20);
+            let mut turns = 0;
+            while Instant::now() < end {
+                turns += u32::from(lock.clone().run(async |_| sleep(ms(50)).await).await.is_ok());
+            }
+            turns
+        });
+    }
+
+    sleep(secs(3)).await;
+    let patient = server.queueing_client(20).lock("k").wait_at_most(secs(15));
+    patient.run(async |_| ()).await.unwrap();
+    let turns: u32 = crowd.join_all().await.into_iter().sum();
+    assert!(turns >= 40, "{turns}");
+}
+
 /// These holders always wait in the server, as all clients of version 0.2 do.
 ///
 /// Covers M3.
