@@ -9,6 +9,7 @@ pub use crate::client::{
     wait_for_undos, with_host,
 };
 pub use crate::observe::host::Host;
+pub use crate::registry::config::url_file;
 
 /// Returns whether a grant is [marked as repeated](Grant::with_repeated).
 pub fn is_repeated(grant: Grant) -> bool {

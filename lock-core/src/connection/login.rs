@@ -188,6 +188,10 @@ impl Login {
             _ => {}
         }
 
+        if secrets.stored_password.is_some() && result.as_ref().is_err_and(Error::is_denied) {
+            let hint = "the password came from the password file, `PGPASSFILE` or `~/.pgpass`";
+            result = result.map_err(|error| error.with_hint(hint));
+        }
         self.record(secrets, result.as_ref().err());
         self.observe(result)
     }

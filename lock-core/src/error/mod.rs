@@ -252,6 +252,11 @@ impl Error {
         self
     }
 
+    /// Adds a likely cause to the end of the message.
+    pub(crate) fn with_hint(self, hint: &str) -> Self {
+        self.edit(|inner| inner.message = format!("{}; {hint}", inner.message).into())
+    }
+
     pub(crate) fn with_effort(self, effort: Effort) -> Self {
         self.edit(|inner| inner.effort = Some(effort))
     }

@@ -373,6 +373,11 @@ impl fmt::Debug for ProviderConfig {
     }
 }
 
+/// Returns the file that a provider's URL comes from, if there is one.
+pub fn url_file(config: &ProviderConfig) -> Option<&Path> {
+    config.url_file.as_deref()
+}
+
 /// Reads a URL from the file that `setting` names.
 pub(super) fn read_url(path: &Path, setting: &str) -> Result<String> {
     let file = format!("`{}`, named by {setting}", path.display());

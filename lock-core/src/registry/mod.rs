@@ -1,7 +1,7 @@
 //! Choosing providers by name or URL at startup.
 
 mod clients;
-mod config;
+pub(crate) mod config;
 #[cfg(feature = "serde")]
 mod deserialize;
 mod env;
@@ -423,5 +423,5 @@ async fn connect_prefixed(
 }
 
 fn connecting(url: &ProviderUrl, error: Error) -> Error {
-    error.in_operation(Operation::Connect, None, &Arc::from(url.to_string()))
+    url.explain(error).in_operation(Operation::Connect, None, &Arc::from(url.to_string()))
 }

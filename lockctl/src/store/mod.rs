@@ -15,6 +15,7 @@ use leasehold::backend::Finding;
 use leasehold::memory::MemoryProvider;
 use leasehold::registry::{LocksConfig, ProviderConfig, ProviderRegistry};
 use leasehold::{ClientBuilder, LockClient, LockProvider, OwnerToken};
+use lock_core::__client::url_file;
 use lock_core::__private::percent_decode_str;
 
 pub(crate) use self::fallback::{IS_LOCAL, Purpose};
@@ -126,7 +127,7 @@ impl Store {
         };
         let source = match env::has_url(&format!("{name}_")) {
             true => env::url_variable(&name),
-            false => path.display().to_string(),
+            false => url_file(&config).unwrap_or(path).display().to_string(),
         };
         Self::configured(&name, name.clone(), config, &source)
     }

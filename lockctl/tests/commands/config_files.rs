@@ -98,6 +98,9 @@ fn url_can_be_in_a_file_with_an_absolute_path() {
     fs::write(home.path("url"), home.url("secret.db\n")).unwrap();
     write(&home, &format!("[providers.jobs]\nurl_file = '{}'", home.path("url").display()));
     home.run("--config locks.toml migrate").assert(0, "/secret.db)");
+    fs::write(home.path("url"), format!("# the jobs\n{}", home.url("secret.db"))).unwrap();
+    let blamed = format!("(from {})", home.path("url").display());
+    home.run("--config locks.toml migrate").assert(78, &blamed);
     write(&home, "[providers.jobs]\nurl_file = 'url'");
     home.run("--config locks.toml migrate").assert(78, ":2:12: expected an absolute path");
 }

@@ -272,7 +272,7 @@ fn error_in_a_url_names_its_variable() {
 }
 
 #[test]
-fn empty_postgres_variables_count_as_unset() {
+fn postgres_password_file_is_used_beside_empty_variables_and_named_if_it_fails() {
     let home = Home::new();
     let server = postgres::Server::tls(lock_harness::Tls::ANY, &[]);
     server.psql("CREATE ROLE locks LOGIN SUPERUSER PASSWORD 's3cret'");
@@ -284,4 +284,9 @@ fn empty_postgres_variables_count_as_unset() {
          lockctl -q --url '{url}' migrate"
     ));
     assert_eq!(ended.assert(0, "").err, "");
+
+    let outdated = format!("echo '*:*:*:locks:old' > .pgpass; lockctl --url '{url}' migrate");
+    home.bash(&outdated).assert(77, "the password came from the password file");
+    let ended = home.bash(&format!("PGPASSWORD=old lockctl --url '{url}' migrate"));
+    assert!(!ended.assert(77, "").err.contains("password file"));
 }

@@ -271,3 +271,17 @@ async fn url_keeps_its_source_while_only_its_options_change() {
         assert_names_once(&registry.connect_all(&config).await.unwrap_err().to_string(), &[source]);
     }
 }
+
+#[tokio::test]
+async fn url_that_fails_with_a_variable_says_that_it_is_not_expanded() {
+    let registry = ProviderRegistry::new().register(lock_memory::factory()).unwrap();
+    let connect = async |url: &str| {
+        registry.connect_all(&LocksConfig::new().with("jobs", ProviderConfig::new(url))).await
+    };
+    for (url, is_mentioned) in
+        [("${JOBS_URL}", true), ("memory://a?colour=${RED}", true), ("memory://a?colour=$", false)]
+    {
+        let error = format!("{:#}", connect(url).await.unwrap_err());
+        assert_eq!(error.matches("are not expanded").count(), usize::from(is_mentioned), "{error}");
+    }
+}

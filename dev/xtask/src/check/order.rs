@@ -31,8 +31,8 @@ const ORDERS: [(&str, &[&str]); 4] = [
             "holding",
             "acquiring",
             "client",
-            "__client",
             "registry",
+            "__client",
         ],
     ),
     (

@@ -101,6 +101,7 @@ impl Store {
         let store = Arc::clone(self);
         let connecting = tokio::spawn(async move {
             let connected = store.login.scope(store.factory.connect(&store.url)).await;
+            let connected = connected.map_err(|error| store.url.explain(error));
             let provider = connected.inspect_err(|error| {
                 *last_failure = Some(Failure { error: error.clone(), at: Instant::now() });
             })?;

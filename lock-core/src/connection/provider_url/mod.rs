@@ -41,6 +41,7 @@ pub struct ProviderUrl {
     query: String,
     /// The options whose value had a line break.
     wrapped_options: Vec<String>,
+    has_variable: bool,
     has_warned: Arc<OnceLock<()>>,
     username: String,
     password: String,

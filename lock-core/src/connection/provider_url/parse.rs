@@ -35,6 +35,16 @@ impl ProviderUrl {
     /// # Ok::<(), lock_core::Error>(())
     /// ```
     pub fn parse(text: &str) -> Result<Self> {
+        let has_variable = text.contains("${");
+        Self::split(text, has_variable).map_err(|error| mention_variable(error, has_variable))
+    }
+
+    /// Adds a likely cause to an error from connecting to this URL.
+    pub(crate) fn explain(&self, error: Error) -> Error {
+        mention_variable(error, self.has_variable)
+    }
+
+    fn split(text: &str, has_variable: bool) -> Result<Self> {
         // A long URL may be wrapped across several lines.
         let text = tidy(text).replace('\t', "");
         let lines: Vec<_> = text.split(['\r', '\n']).collect();
@@ -94,6 +104,7 @@ impl ProviderUrl {
             written_path: path.to_owned(),
             query: query.to_owned(),
             wrapped_options,
+            has_variable,
             has_warned: Arc::default(),
             username: decoded("the user name", username)?,
             password: decoded("the password", password)?,
@@ -102,6 +113,13 @@ impl ProviderUrl {
             separated: Vec::new(),
             credential_source: None,
         })
+    }
+}
+
+fn mention_variable(error: Error, has_variable: bool) -> Error {
+    match has_variable {
+        true => error.with_hint("the URL contains `${`, but variables in it are not expanded"),
+        false => error,
     }
 }
 
