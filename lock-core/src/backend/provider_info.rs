@@ -284,7 +284,9 @@ impl ProviderInfo {
 
     /// Declares that concurrent attempts for the permits of one key do not race each other, so that
     /// a client may ask for several at once.
-    #[doc(hidden)]
+    ///
+    /// Without this, a client's waiters take one permit per round trip. Declare it if the store
+    /// decides each attempt in one atomic step. Providers from `lock-register` have it already.
     #[must_use]
     pub fn with_concurrent_permits(mut self) -> Self {
         self.has_concurrent_permits = true;
@@ -292,7 +294,7 @@ impl ProviderInfo {
     }
 
     /// Declares that the concurrent attempts of a key's readers and permits share one write, and
-    /// so do their releases, as on MySQL and SQLite.
+    /// so do their releases, as in `lock-register`.
     ///
     /// They then share a slot of the [request limit](Self::with_max_requests) too. A permit is
     /// released instead of being handed over, since that would be a write of its own.

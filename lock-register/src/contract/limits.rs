@@ -82,9 +82,8 @@ impl Limits {
     /// Declares that the store has record locks and large records, and that its requests are fast
     /// and not billed. This is not public API.
     ///
-    /// MySQL and SQLite set it. Their readers and permits then share writes. With the queue, their
-    /// holders hand the key to local waiters, and their waiters poll at the pace of the queue and
-    /// have places that expire sooner.
+    /// MySQL and SQLite set it. With the queue, their holders hand the key to local waiters, and
+    /// their waiters poll at the pace of the queue and have places that expire sooner.
     #[doc(hidden)]
     #[must_use]
     pub fn with_cheap_requests(mut self) -> Self {

@@ -10,6 +10,7 @@ const UNUSED: u8 = 0;
 const ATTEMPTING: u8 = 1;
 const ENDED: u8 = 2;
 const OVERLAPPED: u8 = 3;
+const WITHDRAWN: u8 = 4;
 
 /// What one lock object has done for its claim.
 #[derive(Debug, Default)]
@@ -22,13 +23,29 @@ pub(crate) struct Traces {
 }
 
 impl Traces {
-    /// Records an attempt, which lasts until the result is dropped.
-    pub(crate) fn begin_attempt(&self) -> impl Sized {
-        let next = |now| Some(if matches!(now, UNUSED | ENDED) { ATTEMPTING } else { OVERLAPPED });
-        let _ = self.attempts.try_update(SeqCst, SeqCst, next);
-        DropGuard::new((), |()| {
+    /// Records an attempt, which lasts until the result is dropped. Returns `None` if the claim has
+    /// been [withdrawn](Self::withdraw).
+    pub(crate) fn begin_attempt(&self) -> Option<impl Sized> {
+        let next = |now| match now {
+            WITHDRAWN => None,
+            UNUSED | ENDED => Some(ATTEMPTING),
+            _ => Some(OVERLAPPED),
+        };
+        self.attempts.try_update(SeqCst, SeqCst, next).ok()?;
+        Some(DropGuard::new((), |()| {
             let _ = self.attempts.compare_exchange(ATTEMPTING, ENDED, SeqCst, SeqCst);
-        })
+        }))
+    }
+
+    /// Rules out further attempts, if all so far have ended without a grant. Returns whether it has.
+    pub(crate) fn withdraw(&self) -> bool {
+        let next = |now| matches!(now, ENDED | WITHDRAWN).then_some(WITHDRAWN);
+        self.was_never_granted() && self.attempts.try_update(SeqCst, SeqCst, next).is_ok()
+    }
+
+    /// Returns whether a write for the claim has taken effect, or still may.
+    pub(crate) fn has_written(&self) -> bool {
+        self.writes.load(SeqCst) > 0
     }
 
     pub(crate) fn record_write(&self) {
@@ -58,6 +75,6 @@ impl Traces {
     /// Returns whether this object has made attempts, and all of them have ended without a write.
     /// One that has made none says nothing, because another object may have.
     pub(crate) fn has_only_read(&self) -> bool {
-        self.attempts.load(SeqCst) == ENDED && self.writes.load(SeqCst) == 0
+        self.attempts.load(SeqCst) == ENDED && !self.has_written()
     }
 }

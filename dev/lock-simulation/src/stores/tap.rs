@@ -230,7 +230,7 @@ impl Tap {
     pub(super) fn new(process: &Process, provider: Arc<dyn LockProvider>) -> Self {
         let max_requests = provider.info().max_requests();
         let store = &process.world.scenario.setup.store;
-        let shares_writes = matches!(store, Store::Register(setup) if setup.cheap);
+        let shares_writes = matches!(store, Store::Register(_));
         let log =
             Log { process: process.clone(), max_requests, shares_writes, load: Mutex::default() };
         Self { provider, log: Arc::new(log) }
