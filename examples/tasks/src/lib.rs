@@ -5,8 +5,10 @@
 //! * [`migrations`]: running migrations at startup, when several replicas start together.
 //! * [`worker`]: passing a lock to a worker, with duplicate deliveries and expired tickets.
 //! * [`partitions`]: spreading partitions evenly over workers as they join and die.
+//! * [`changing_limit`]: a semaphore whose limit changes at run time.
 
 pub mod cache;
+pub mod changing_limit;
 pub mod migrations;
 pub mod partitions;
 pub mod per_user;

@@ -136,7 +136,8 @@ impl LockClient {
     /// (guarantee P2).
     ///
     /// If you raise the limit, the new one takes effect once the waiters with the old one have been
-    /// served. The error for a timeout says how many permits are held, and under which limit.
+    /// served, unless they start again as in `examples/tasks/src/changing_limit.rs`. The error for a
+    /// timeout says how many permits are held, and under which limit.
     ///
     /// To exclude all permit holders, acquire the same key with [`lock`](Self::lock), which waits
     /// until no permits are held.
