@@ -4,9 +4,9 @@
 
 use crate::backend::Grant;
 pub use crate::client::{
-    Hosting, check_seen_loss, has_default_metadata, has_task_panicked, is_fully_renewed, jitter,
-    limit_renewals, release_after_work, request_timeout, run_work, spawn_before_drain,
-    wait_for_undos, with_host,
+    Hosting, check_seen_loss, default_wait, has_default_metadata, has_task_panicked,
+    is_fully_renewed, jitter, limit_renewals, release_after_work, request_timeout, run_work,
+    spawn_before_drain, wait_for_undos, waits_in_queue, with_host,
 };
 pub use crate::observe::host::Host;
 pub use crate::registry::config::url_file;

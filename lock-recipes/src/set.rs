@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use lock_core::__client::{Hosting, release_after_work, run_work};
+use lock_core::__client::{Hosting, default_wait, release_after_work, run_work};
 use lock_core::clock::Moment;
 use lock_core::{Acquire, CancellationToken, Error, ErrorKind, LockClient, LockKey, Result};
 
@@ -18,8 +18,13 @@ use self::acquiring::Acquiring;
 pub use self::guard::{SetGuard, SetLease, SetLoss};
 use self::permits::Permits;
 
-/// The default timeout for acquiring a set.
-const WAIT: Duration = Duration::from_secs(30);
+/// How long a set waits for its keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wait {
+    No,
+    AtMost(Duration),
+    Forever,
+}
 
 /// Several keys that are locked together.
 ///
@@ -32,8 +37,8 @@ const WAIT: Duration = Duration::from_secs(30);
 /// for that one in the usual queue. It never gives up an earlier key, and tries at most twice as
 /// many keys as it has. Observers and metrics see the extra attempts and releases too.
 ///
-/// **Do not hold another lock while a set waits.** Two processes could then deadlock until one of
-/// them times out.
+/// **If you hold another lock while a set waits, take the two in the same order everywhere.** Two
+/// processes could otherwise deadlock until one of them times out.
 ///
 /// # Examples
 ///
@@ -58,7 +63,8 @@ pub struct LockSet {
     parts: Vec<(LockClient, Result<LockKey>)>,
     /// If the first part is a semaphore, how many of its permits are wanted.
     permits: Option<Permits>,
-    wait: Option<Duration>,
+    /// `None` leaves it to the clients.
+    wait: Option<Wait>,
     cancelled: Option<CancellationToken>,
     each: Arc<dyn Fn(Acquire) -> Acquire + Send + Sync>,
 }
@@ -69,7 +75,7 @@ impl LockSet {
         let none = Self {
             parts: Vec::new(),
             permits: None,
-            wait: Some(WAIT),
+            wait: None,
             cancelled: None,
             each: Arc::new(|lock| lock),
         };
@@ -109,15 +115,45 @@ impl LockSet {
         self
     }
 
-    /// Sets the timeout for acquiring all keys. The default is 30 seconds.
+    /// Sets the timeout for acquiring all keys.
+    ///
+    /// The default is the client's [wait](lock_core::ClientBuilder::wait_at_most), or the longest
+    /// one if the set has several clients.
     pub fn wait_at_most(mut self, wait: Duration) -> Self {
-        self.wait = Some(wait);
+        self.wait = Some(Wait::AtMost(wait));
         self
     }
 
     /// Waits for the keys without a timeout.
     pub fn wait_forever(mut self) -> Self {
-        self.wait = None;
+        self.wait = Some(Wait::Forever);
+        self
+    }
+
+    /// Tries each key and permit once, and fails with [`ErrorKind::Contended`] unless it gets all.
+    ///
+    /// Use this to shed load. Unlike a timeout of zero, it asks for [permits](Self::permits) without
+    /// taking the gate, so simultaneous requests succeed if there is room for all of them. If there
+    /// is room for only some, all may fail.
+    ///
+    /// It does take the gate if the store has no queue, or the locks use
+    /// [`Fairness::Race`](lock_core::Fairness::Race), because it could then starve a set that waits.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use leasehold::recipes::LockSet;
+    ///
+    /// async fn infer(locks: &leasehold::LockClient, gigabytes: u32) -> leasehold::Result<u16> {
+    ///     let memory = LockSet::permits(locks, "memory", 80, gigabytes).no_wait();
+    ///     match memory.run(async |_permits| 200).await {
+    ///         Err(error) if error.is_contended() => Ok(503),
+    ///         status => status,
+    ///     }
+    /// }
+    /// ```
+    pub fn no_wait(mut self) -> Self {
+        self.wait = Some(Wait::No);
         self
     }
 
@@ -177,7 +213,9 @@ impl LockSet {
             return Err(Error::new(ErrorKind::Invalid, "the set has no keys; give it one or more"));
         };
 
-        let mut acquiring = Acquiring::new(&self, first.clock());
+        let defaults = parts.iter().map(|(locks, _)| default_wait(locks));
+        let wait = self.wait.unwrap_or_else(|| Wait::AtMost(defaults.max().unwrap_or_default()));
+        let mut acquiring = Acquiring::new(&self, first.clock(), wait);
         let plain = |parts: &[(LockClient, LockKey)]| -> Vec<_> {
             parts.iter().map(|(locks, key)| locks.lock(key)).collect()
         };

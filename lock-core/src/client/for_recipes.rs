@@ -6,9 +6,13 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
+use super::acquire::Acquire;
 use super::lease::Lease;
 use super::lock_client::LockClient;
 use crate::__private::spawn_on;
+use crate::acquiring::Wait;
+use crate::backend::{Capabilities, Capability};
+use crate::fairness::Fairness;
 use crate::value::LockKey;
 
 /// Returns a number between zero and one from the client's jitter.
@@ -19,6 +23,21 @@ pub fn jitter(locks: &LockClient) -> f64 {
 /// Returns how long the client waits for one response.
 pub fn request_timeout(locks: &LockClient) -> Duration {
     locks.engine.request_timeout
+}
+
+/// Returns how long the client's locks wait by default.
+pub fn default_wait(locks: &LockClient) -> Duration {
+    match locks.defaults.wait {
+        Wait::No => Duration::ZERO,
+        Wait::AtMost(wait) => wait,
+        Wait::Forever => Duration::MAX,
+    }
+}
+
+/// Returns whether a lock with these settings would wait in the store's queue.
+pub fn waits_in_queue(lock: &Acquire) -> bool {
+    lock.defaults.fairness != Some(Fairness::Race)
+        && Capabilities::of(&*lock.engine.provider).has(Capability::Queue)
 }
 
 /// Returns whether the client names the holder of its locks.

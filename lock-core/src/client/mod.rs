@@ -20,8 +20,8 @@ mod work;
 pub use acquire::Acquire;
 pub use builder::{ClientBuilder, with_host};
 pub use for_recipes::{
-    has_default_metadata, is_fully_renewed, jitter, request_timeout, spawn_before_drain,
-    wait_for_undos,
+    default_wait, has_default_metadata, is_fully_renewed, jitter, request_timeout,
+    spawn_before_drain, wait_for_undos, waits_in_queue,
 };
 pub use guard::LockGuard;
 pub use host::Hosting;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lock_core::clock::{Clock, Moment};
-use lock_core::{Acquire, LockGuard, Result};
+use lock_core::{Acquire, Error, LockGuard, Result};
 
 use super::guard::loss_of;
-use super::{LockSet, SetGuard, SetLease, SetLoss};
+use super::{LockSet, SetGuard, SetLease, SetLoss, Wait};
 
 /// How many keys a set acquires one by one, at first and after each conflict, before it tries
 /// several concurrently. Small sets therefore never take a key out of order.
@@ -34,6 +34,7 @@ pub(super) struct Acquiring<'a> {
 pub(super) struct Settings<'a> {
     set: &'a LockSet,
     clock: &'a dyn Clock,
+    pub(super) may_wait: bool,
     /// When the set's timeout ends.
     end: Option<Moment>,
 }
@@ -47,18 +48,27 @@ impl Settings<'_> {
     /// Waits for a lock for the rest of the set's time.
     pub(super) async fn wait_for(self, lock: Acquire) -> Result<LockGuard> {
         let lock = match self.end {
+            _ if !self.may_wait => lock.no_wait(),
             None => lock.wait_forever(),
             Some(end) => lock.wait_at_most(end.since(self.clock.now())),
         };
         lock.acquire().await
     }
+
+    /// Returns whether the set may wait for less than this.
+    pub(super) fn ends_within(self, time: Duration) -> bool {
+        !self.may_wait || self.end.is_some_and(|end| end.since(self.clock.now()) < time)
+    }
 }
 
 impl<'a> Acquiring<'a> {
-    pub(super) fn new(set: &'a LockSet, clock: &'a Arc<dyn Clock>) -> Self {
-        let end = set.wait.map(|wait| clock.now().after(wait));
+    pub(super) fn new(set: &'a LockSet, clock: &'a Arc<dyn Clock>, wait: Wait) -> Self {
+        let end = match wait {
+            Wait::AtMost(wait) => Some(clock.now().after(wait)),
+            Wait::No | Wait::Forever => None,
+        };
         Self {
-            settings: Settings { set, clock: &**clock, end },
+            settings: Settings { set, clock: &**clock, may_wait: wait != Wait::No, end },
             held: SetGuard { guards: Vec::new(), leases: SetLease(Vec::new()) },
             losses: FuturesUnordered::new(),
         }
@@ -76,24 +86,43 @@ impl<'a> Acquiring<'a> {
         loop {
             let window = if streak < ONE_BY_ONE { 1 } else { streak };
             upcoming.extend(locks.by_ref().take(window.saturating_sub(upcoming.len())));
-            let count =
-                upcoming.iter().take(window).take_while(|lock| !lock.has_owner_token()).count();
+            let count = count_clonable(upcoming.iter().take(window));
 
             if count > 1 {
-                let clones = upcoming.iter().take(count).cloned().collect();
-                let attempts = try_prefix(clones, settings.clock, settings.end);
-                let guards = self.unless_lost(attempts).await?;
-                upcoming.drain(..guards.len());
-                streak = if guards.len() == count { streak + count } else { 0 };
-                guards.into_iter().for_each(|guard| self.add(guard));
+                let taken = self.try_front(&mut upcoming, count).await?;
+                streak = if taken == count { streak + count } else { 0 };
             } else if let Some(lock) = upcoming.pop_front() {
-                let guard = self.unless_lost(settings.wait_for(lock)).await??;
+                self.take(lock).await?;
                 streak += 1;
-                self.add(guard);
             } else {
                 return Ok(());
             }
         }
+    }
+
+    /// Waits for one lock, to which the set's settings have been applied.
+    pub(super) async fn take(&mut self, lock: Acquire) -> Result<()> {
+        let guard = self.unless_lost(self.settings.wait_for(lock)).await??;
+        self.add(guard);
+        Ok(())
+    }
+
+    /// Tries the first `count` locks concurrently, and takes those before the first that fails off
+    /// the list. Returns their number.
+    pub(super) async fn try_front(
+        &mut self,
+        locks: &mut VecDeque<Acquire>,
+        count: usize,
+    ) -> Result<usize> {
+        let Settings { clock, may_wait, end, .. } = self.settings;
+        let clones = locks.iter().take(count).cloned().collect();
+        let (guards, error) = self.unless_lost(try_prefix(clones, clock, end)).await?;
+
+        let taken = guards.len();
+        locks.drain(..taken);
+        guards.into_iter().for_each(|guard| self.add(guard));
+        // If the error's cause persists, waiting for that lock reports it.
+        error.filter(|_| !may_wait).map_or(Ok(taken), Err)
     }
 
     /// Awaits a future, and fails if one of the locks so far is lost first.
@@ -123,12 +152,23 @@ impl<'a> Acquiring<'a> {
     }
 }
 
-/// Tries the locks concurrently without waiting, and returns those before the first that failed.
+/// Counts the locks before the first with an owner token, which a clone would lose.
+pub(super) fn count_clonable<'a>(locks: impl Iterator<Item = &'a Acquire>) -> usize {
+    locks.take_while(|lock| !lock.has_owner_token()).count()
+}
+
+/// Tries the locks concurrently without waiting. Returns those before the first that failed, and
+/// the first error.
 ///
 /// The later ones are released, because holding them while waiting for an earlier key could
-/// deadlock. The error is dropped: if its cause persists, waiting for that key reports it.
-async fn try_prefix(locks: Vec<Acquire>, clock: &dyn Clock, end: Option<Moment>) -> Vec<LockGuard> {
+/// deadlock.
+async fn try_prefix(
+    locks: Vec<Acquire>,
+    clock: &dyn Clock,
+    end: Option<Moment>,
+) -> (Vec<LockGuard>, Option<Error>) {
     let mut guards: Vec<_> = locks.iter().map(|_| None).collect();
+    let mut first_error = None;
     let attempt =
         |(index, lock): (usize, Acquire)| async move { (index, lock.try_acquire().await) };
     let mut attempts: FuturesUnordered<_> = locks.into_iter().enumerate().map(attempt).collect();
@@ -142,7 +182,10 @@ async fn try_prefix(locks: Vec<Acquire>, clock: &dyn Clock, end: Option<Moment>)
         };
         tokio::select! {
             biased;
-            Some((index, result)) = attempts.next() => guards[index] = result.ok(),
+            Some((index, result)) = attempts.next() => match result {
+                Ok(guard) => guards[index] = Some(guard),
+                Err(error) => first_error = first_error.or(Some(error)),
+            },
             () = stalled => attempts.clear(),
         }
     }
@@ -151,5 +194,5 @@ async fn try_prefix(locks: Vec<Acquire>, clock: &dyn Clock, end: Option<Moment>)
     let mut guards = guards.into_iter();
     let prefix = guards.by_ref().map_while(|guard| guard).collect();
     join_all(guards.flatten().map(LockGuard::release)).await;
-    prefix
+    (prefix, first_error)
 }

@@ -4,15 +4,18 @@
 //! needs those to be released: one for the whole key, a reader, or a permit with a lower limit. It
 //! recognizes this by being kept waiting although permits are free, and then gives its own back.
 
+use std::collections::VecDeque;
+use std::iter;
 use std::time::Duration;
 
 use futures_util::stream::{self, Stream, StreamExt as _};
+use lock_core::__client::{request_timeout, waits_in_queue};
 use lock_core::backend::Limit;
 use lock_core::{
     Acquire, Capability, Error, ErrorKind, Fairness, LockClient, LockGuard, LockKey, Result,
 };
 
-use super::acquiring::Acquiring;
+use super::acquiring::{Acquiring, count_clonable};
 use super::{LockSet, name};
 
 /// How often a waiting set looks for free permits. The store's poll interval is added, so that an
@@ -41,9 +44,12 @@ impl LockSet {
     /// `limit` of them.
     ///
     /// Acquiring permits in a loop deadlocks once several callers each have some. Sets take turns
-    /// instead: one at a time holds the lock `<key>/gate` while it collects its permits. It keeps
-    /// those that it has, so smaller requests cannot starve it if the store has a queue. Single
+    /// instead: one at a time holds the lock `<key>/gate` while it asks for all of its permits. It
+    /// keeps those that it has, so smaller requests cannot starve it if the store has a queue. Single
     /// permits from `semaphore` can be used alongside.
+    ///
+    /// If a process crashes while it holds the gate or permits that the next set needs, all other
+    /// sets wait until those expire. Set a shorter TTL with [`each`](Self::each) to limit that.
     ///
     /// If a caller ahead in the queue needs the whole semaphore, the set gives its permits back
     /// after about a second, and queues for all of them behind that caller. That takes about ten
@@ -107,39 +113,52 @@ impl Acquiring<'_> {
         if semaphore.permits.count == 1 {
             self.take_in_order(vec![semaphore.permit()]).await?;
         } else {
-            let gate = self.held.guards.len();
-            self.take_in_order(vec![semaphore.gate()]).await?;
+            let gate = self.settings.apply(semaphore.gate());
+            let before = self.held.guards.len();
+            // The queue keeps a set that does not wait from overtaking one that does.
+            if self.settings.may_wait || !waits_in_queue(&gate) {
+                self.take(gate).await?;
+            }
+            let gate = before..self.held.guards.len();
             self.take_permits(&mut semaphore).await?;
-            self.held.release_some(gate..gate + 1).await;
+            self.held.release_some(gate).await;
         }
 
         self.take_in_order(later).await
     }
 
-    /// Collects the permits. Until it has the first, the set is in nobody's way.
+    /// Asks for all permits together.
     async fn take_permits(&mut self, semaphore: &mut Semaphore<'_>) -> Result<()> {
         let settings = self.settings;
         let count = semaphore.permits.count as usize;
         let first = self.held.guards.len();
+        let all = |permit| iter::repeat_n(permit, count).map(|permit| settings.apply(permit));
+        let mut permits: VecDeque<_> = all(semaphore.permit()).collect();
 
-        self.take_in_order(vec![semaphore.permit()]).await?;
-        let rest = self.take_in_order(vec![semaphore.permit(); count - 1]);
-        let mut result = semaphore.unless_stuck(rest).await;
+        // A short wait would cut off the attempts that queue behind each other for free permits.
+        if settings.ends_within(request_timeout(semaphore.locks)) {
+            let clonable = count_clonable(permits.iter());
+            self.try_front(&mut permits, clonable).await?;
+        }
 
-        // One by one, each permit might again queue behind a caller that needs the whole key.
-        let mut window = FIRST_WINDOW;
+        let mut window = count;
+        let mut next_window = FIRST_WINDOW;
         loop {
-            if let Some(result) = result {
+            let waits = stream::iter(permits).map(|permit| settings.wait_for(permit));
+            let mut grants = waits.buffer_unordered(window);
+            // Until it has the first, the set is in nobody's way.
+            if self.held.guards.len() == first {
+                self.take_from(grants.by_ref().take(1)).await?;
+            }
+            if let Some(result) = semaphore.unless_stuck(self.take_from(grants)).await {
                 return result;
             }
-            self.held.release_some(first..self.held.guards.len()).await;
 
-            let permits = stream::repeat(semaphore.permit_with_own_place()).take(count);
-            let waits = permits.map(|permit| settings.wait_for(settings.apply(permit)));
-            let mut grants = waits.buffer_unordered(window);
-            self.take_from(grants.by_ref().take(1)).await?;
-            result = semaphore.unless_stuck(self.take_from(grants)).await;
-            window = count.min(2 * window);
+            // One by one, each permit might again queue behind a caller that needs the whole key.
+            self.held.release_some(first..self.held.guards.len()).await;
+            permits = all(semaphore.permit_with_own_place()).collect();
+            window = next_window;
+            next_window = count.min(2 * window);
         }
     }
 

@@ -21,8 +21,8 @@ use tokio::time::Instant;
 
 use super::timeline::Timeline;
 
-/// How long a cycle must have lasted, with no incident in effect. It is less than the 30 seconds
-/// for which a lock set waits, or no deadlock with a set would count.
+/// How long a cycle must have lasted, with no incident in effect. It is less than the default
+/// wait, or no deadlock would count.
 const STUCK_FOR: Duration = Duration::from_secs(20);
 
 /// The delay of a failure. Tests rarely sleep for this time.
