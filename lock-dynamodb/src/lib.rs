@@ -11,6 +11,7 @@ mod register;
 mod table;
 
 /// The SDK, for [`DynamoDbConfig::client`].
+#[doc(no_inline)]
 pub use aws_sdk_dynamodb;
 pub use config::DynamoDbConfig;
 pub use provider::{DynamoDbProvider, factory};

@@ -17,6 +17,7 @@ mod register;
 
 pub use config::KubernetesConfig;
 /// The client library, for [`KubernetesConfig::client`].
+#[doc(no_inline)]
 pub use kube;
 pub use name::lease_name;
 pub use provider::{KubernetesProvider, factory};

@@ -24,6 +24,7 @@ pub use config::MysqlConfig;
 pub use factory::factory;
 pub use fence::{fence, fence_reader};
 /// The database driver, re-exported so that your version matches the one this crate uses.
+#[doc(no_inline)]
 pub use mysql_async;
 pub use provider::MysqlProvider;
 pub use schema::SCHEMA;

@@ -21,13 +21,16 @@ pub mod sqlx09;
 
 pub use config::PostgresConfig;
 /// The crate of the pool that [`PostgresConfig::pool`] takes, in the matching version.
+#[doc(no_inline)]
 pub use deadpool_postgres;
 pub use factory::{PostgresFactory, factory};
 pub use fence::{fence, fence_reader};
 pub use provider::PostgresProvider;
 /// The TLS library whose configuration [`PostgresConfig::tls_config`] takes.
 #[cfg(feature = "tls-no-provider")]
+#[doc(no_inline)]
 pub use rustls;
 pub use schema::{fence_sql, schema_sql, upgrade_sql};
 /// The driver whose configuration [`PostgresConfig::new`] takes, in the matching version.
+#[doc(no_inline)]
 pub use tokio_postgres;

@@ -2,7 +2,8 @@
 //!
 //! The locks use the same schema as a provider from a `postgres://` URL, and the two exclude each
 //! other. The pool decides on TLS and credentials. The [crate documentation](crate#sqlx) explains
-//! how it is shared.
+//! how it is shared. This module re-exports
+//! [`sqlx_postgres`](https://docs.rs/sqlx-postgres/0.9).
 //!
 //! # Examples
 //!
@@ -43,6 +44,7 @@ pub use config::SqlxConfig;
 pub use fence::{fence, fence_reader, fence_resource};
 use sqlx09_core as sqlx_core;
 /// The crate behind `sqlx::postgres`, in the matching version.
+#[doc(no_inline)]
 pub use sqlx09_postgres as sqlx_postgres;
 
 /// Passes a statement that was built at run time to sqlx, which accepts only literals by default.

@@ -19,9 +19,11 @@ mod wait;
 pub use config::{RedisConfig, RedisOptions};
 /// Re-export of the `deadpool-redis` version that [`RedisProvider::with_pool`] expects.
 #[cfg(feature = "deadpool")]
+#[doc(no_inline)]
 pub use deadpool_redis;
 pub use factory::{RedisFactory, factory};
 pub use provider::RedisProvider;
 /// Re-export of the `redis` version that [`RedisProvider::with_client`] expects.
+#[doc(no_inline)]
 pub use redis;
 pub use redlock::RedlockConfig;
