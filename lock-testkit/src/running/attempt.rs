@@ -72,6 +72,7 @@ impl Runner<'_> {
         let panics = self.watchdog().begin_setup();
         panics.collect_on_this_thread();
         let runtime = build_runtime(self.pace, self.case, self.watchdog().idle(), panics.clone());
+        self.watchdog().watch_runtime(runtime.handle());
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             runtime.block_on(async {
                 let subject = self.set_up(&panics).await.map_err(Failed::without_rerun)?;

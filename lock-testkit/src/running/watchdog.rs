@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use lock_core::__private::locked;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 
 use super::setup;
 use crate::base::failure::Panics;
@@ -26,9 +28,12 @@ const MAX_PARKS: u64 = 1_000_000;
 /// The maximum number of lease expiries that a case waits for between two steps.
 const MAX_EXPIRIES_PER_STEP: u32 = 12;
 
-/// In virtual time, a runtime that is idle for this long is waiting for something that will never
-/// happen.
+/// In virtual time, a runtime that stays parked for this long may be waiting for something that will
+/// never happen. Its thread may also have got no CPU time, so the watchdog probes it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long the probe sleeps. Virtual time gets there only if the case has nothing else to do.
+const PROBE_SLEEP: Duration = Duration::from_hours(50 * 365 * 24);
 
 /// How many times a runtime's thread has parked, and since when it has been parked.
 #[derive(Default)]
@@ -74,6 +79,10 @@ pub(super) struct Watchdog {
     /// The runtime's park count at that time.
     sleeps: u64,
     idle: Arc<Idle>,
+    /// The runtime of the current run.
+    runtime: Option<Handle>,
+    /// The probe, if there has been one since the last step.
+    probe: JoinSet<()>,
     steps: Arc<StepTracker>,
     /// Where the case was when it failed, saved because the runner then takes more steps to measure
     /// the store.
@@ -93,6 +102,8 @@ impl Watchdog {
             seen: (0, Instant::now()),
             sleeps: 0,
             idle: Arc::default(),
+            runtime: None,
+            probe: JoinSet::new(),
             steps: Arc::default(),
             failed: None,
             stage: Stage::Setup,
@@ -121,8 +132,17 @@ impl Watchdog {
 
     pub(super) fn enter(&mut self, stage: Stage) {
         self.stage = stage;
-        self.seen = (0, Instant::now());
+        self.record_progress(0);
+    }
+
+    fn record_progress(&mut self, steps_begun: u64) {
+        self.seen = (steps_begun, Instant::now());
         self.sleeps = self.idle.times();
+        self.probe = JoinSet::new();
+    }
+
+    pub(super) fn watch_runtime(&mut self, runtime: &Handle) {
+        self.runtime = Some(runtime.clone());
     }
 
     pub(super) fn resends(&self) -> &Arc<Resends> {
@@ -158,11 +178,16 @@ impl Watchdog {
     pub(super) fn find_hang(&mut self) -> Option<String> {
         let begun = self.steps.steps_begun();
         if begun != self.seen.0 {
-            self.seen = (begun, Instant::now());
-            self.sleeps = self.idle.times();
+            self.record_progress(begun);
+        }
+        if let Some(runtime) = &self.runtime
+            && self.probe.is_empty()
+            && self.idle.is_long()
+        {
+            self.probe.spawn_on(async { tokio::time::sleep(PROBE_SLEEP).await }, runtime);
         }
 
-        let why = if self.idle.is_long() {
+        let why = if matches!(self.probe.try_join_next(), Some(Ok(()))) {
             "it is waiting for something that will never happen".to_owned()
         } else if self.idle.times() - self.sleeps > MAX_PARKS {
             "time is passing, but it starts no new step".to_owned()
@@ -193,5 +218,29 @@ impl Watchdog {
             Stage::Measuring => "measuring the store's latency, before its first step".to_owned(),
             Stage::Steps => self.steps.to_string(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::runtime::Builder;
+
+    use super::*;
+
+    #[test]
+    fn long_park_is_a_hang_only_if_virtual_time_has_nothing_else_to_reach() {
+        let runtime =
+            Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        let mut watchdog = Watchdog::new(crate::cases::all().into_iter().next().unwrap());
+        watchdog.watch_runtime(runtime.handle());
+        *locked(&watchdog.idle.since) = Instant::now().checked_sub(2 * IDLE_TIMEOUT);
+        assert_eq!(watchdog.find_hang(), None);
+
+        // The thread gets the CPU again.
+        runtime.block_on(async { tokio::time::sleep(STEP_TIMEOUT).await });
+        assert_eq!(watchdog.find_hang(), None);
+
+        runtime.block_on(async { tokio::time::sleep(PROBE_SLEEP).await });
+        assert!(watchdog.find_hang().unwrap().contains("will never happen"));
     }
 }

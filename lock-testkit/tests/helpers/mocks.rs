@@ -40,6 +40,18 @@ async fn forbidden_release_fails_the_test() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[should_panic(expected = "MockLock::release")]
+async fn forbidden_release_on_another_thread_fails_the_test() {
+    with_mock(granting(never_released), async |store| {
+        let locks = LockClient::new(store);
+        drop(locks.lock("k").acquire().await);
+        locks.drain().await;
+    })
+    .await;
+}
+
+/// In real time, a busy machine could use up the second for which `with_mock` waits.
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "MockLock::release")]
 async fn forbidden_release_of_a_dropped_guard_fails_the_test() {
     with_mock(granting(never_released), async |store| {
         drop(LockClient::new(store).lock("k").acquire().await);

@@ -117,8 +117,10 @@ async fn renewals_leave_a_runtime_on_which_the_backend_times_out() {
 /// Covers G3.
 #[tokio::test]
 async fn renewals_leave_a_runtime_that_yields_only_between_long_steps() {
-    let many_steps = async || {
-        for _ in 0..1000 {
+    // Each step elsewhere would wait for a thread, which takes long on a busy machine.
+    let home = thread::current().id();
+    let many_steps = move || async move {
+        while thread::current().id() == home {
             tokio::task::yield_now().await;
         }
     };
