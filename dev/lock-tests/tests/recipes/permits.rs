@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use lock_core::backend::{Claim, ProviderInfo};
 use lock_core::{Fairness, Lease, Lock, LockClient, LockProvider};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
@@ -77,11 +77,11 @@ async fn impossible_requests_are_rejected() {
 }
 
 #[derive(Debug)]
-struct WithoutInspect(MemoryProvider);
+struct WithoutInspect(MemoryProvider, ProviderInfo);
 
 impl LockProvider for WithoutInspect {
     fn info(&self) -> &ProviderInfo {
-        self.0.info()
+        &self.1
     }
 
     fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
@@ -113,7 +113,8 @@ async fn set_does_not_deadlock_with_a_waiter_for_the_whole_key_or_a_lower_limit(
     let store = MemoryProvider::new();
     for fairness in [Fairness::Turns, Fairness::Fifo, Fairness::Race] {
         let plain = LockClient::builder(store.clone()).fairness(fairness);
-        let blind = LockClient::builder(WithoutInspect(store.clone())).fairness(fairness);
+        let blind = LockClient::builder(WithoutInspect(store.clone(), store.info().clone()))
+            .fairness(fairness);
         for sets in [plain.build().unwrap(), blind.build().unwrap()] {
             for rival in rivals(&sets).into_iter().chain(rivals(&client(&store))) {
                 assert_both_get_through(&sets, rival).await;
@@ -160,4 +161,100 @@ async fn set_that_waits_for_another_key_leaves_the_free_permits_to_others() {
 
     let other = LockSet::permits(&locks, "s", 8, 6).wait_at_most(SECOND).acquire().await.unwrap();
     assert_eq!(other.leases().len(), 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn set_asks_for_all_of_its_permits_together() {
+    let locks = client(&MemoryProvider::new());
+    for wait in [Duration::ZERO, 60 * SECOND] {
+        let began = Instant::now();
+        LockSet::permits(&locks, "s", 80, 24).wait_at_most(wait).run(async |_| ()).await.unwrap();
+        assert_eq!(began.elapsed(), 2 * SECOND / 100, "one attempt is for the gate");
+    }
+}
+
+/// Covers S1.
+#[tokio::test(start_paused = true)]
+async fn wait_of_zero_gets_free_permits_that_take_many_round_trips() {
+    let faults = Faults::new();
+    faults.always(Verb::TryAcquire, Fault::DelayAnswer(SECOND / 20));
+    let store = MemoryProvider::new();
+    let info = store.info().clone().with_max_requests(10);
+    let locks = LockClient::new(faults.around(WithoutInspect(store, info)));
+    let set = LockSet::permits(&locks, "s", 200, 200);
+    assert_eq!(set.wait_at_most(Duration::ZERO).acquire().await.unwrap().leases().len(), 200);
+}
+
+/// Covers S1.
+#[tokio::test(start_paused = true)]
+async fn set_waits_as_long_as_its_most_patient_client() {
+    let named = |name: &str| LockClient::builder(MemoryProvider::new()).name(name);
+    let hasty = named("a").wait_at_most(SECOND).build().unwrap();
+    let usual = named("b").build().unwrap();
+    let _held = hasty.lock("k").acquire().await.unwrap();
+
+    let alone = LockSet::new(&hasty, ["k"]);
+    for (set, wait) in [(alone.clone(), 1), (alone.and(&usual, ["k"]), 60)] {
+        let began = Instant::now();
+        assert!(set.acquire().await.unwrap_err().is_timed_out());
+        assert_eq!(began.elapsed().as_secs(), wait);
+    }
+}
+
+/// Covers S1.
+#[tokio::test(start_paused = true)]
+async fn sets_that_do_not_wait_share_an_empty_pool_and_keep_nothing_of_a_full_one() {
+    let store = MemoryProvider::new();
+    let request = |count| LockSet::permits(&client(&store), "s", 8, count).no_wait().acquire();
+    let _held = try_join_all([2, 2, 2].map(request)).await.unwrap();
+
+    let began = Instant::now();
+    assert!(request(3).await.unwrap_err().is_contended());
+    assert_eq!(began.elapsed(), SECOND / 100);
+    assert_eq!(client(&store).inspect("s").await.unwrap().live(), 6);
+}
+
+/// Covers S1.
+#[tokio::test(start_paused = true)]
+async fn set_that_does_not_wait_tries_each_key_once() {
+    let faults = Faults::new();
+    let locks = LockClient::new(faults.around(MemoryProvider::new()));
+    let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    for (held, attempts) in [("b", 2), ("f", 8)] {
+        let _held = locks.lock(held).acquire().await.unwrap();
+        faults.forget_calls();
+        let error = LockSet::new(&locks, keys).no_wait().acquire().await.unwrap_err();
+        assert!(error.is_contended() && error.key() == Some(held), "{error}");
+        assert_eq!(faults.count(Verb::TryAcquire), attempts);
+
+        let found = join_all(keys.map(|key| locks.inspect(key))).await;
+        assert_eq!(found.into_iter().flatten().filter(|key| key.is_free()).count(), 7);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn sets_that_do_not_wait_starve_no_patient_one() {
+    for fairness in [Fairness::Turns, Fairness::Race] {
+        let store = MemoryProvider::new();
+        let permits = |count| {
+            LockSet::permits(&client(&store), "s", 16, count).each(move |it| it.fairness(fairness))
+        };
+        for index in 0..16 {
+            let hasty = permits(2).no_wait();
+            tokio::spawn(async move {
+                sleep(index * SECOND / 7).await;
+                while hasty
+                    .clone()
+                    .run(|_| sleep(SECOND))
+                    .await
+                    .err()
+                    .is_none_or(|error| error.is_contended())
+                {}
+            });
+        }
+
+        sleep(5 * SECOND).await;
+        let patient = permits(16).wait_at_most(5 * SECOND);
+        assert_eq!(patient.acquire().await.unwrap().leases().len(), 16, "{fairness:?}");
+    }
 }
