@@ -57,6 +57,13 @@ pub(crate) enum Claim {
     Set(u32),
 }
 
+impl Claim {
+    /// Returns how many permits the claim takes, or 1 if it is not for permits.
+    pub(crate) fn weight(self) -> u32 {
+        if let Self::Permits { count, .. } = self { count } else { 1 }
+    }
+}
+
 pub(crate) enum Client {
     Leasehold(LockClient, Library),
     Rslock(rslock::LockManager),

@@ -39,8 +39,8 @@ commands:
                    compares Redis with redissun; also takes `readers`, `permits` and `sets`
   semaphore [WORD...]
                    how well a semaphore is used over a slow link. A word is a store, a test (`busy`,
-                   `waiters`, `newcomers`), clients and tasks (`4x50`), `permits=50`, `delay=20` or
-                   `hold=400`, with times in ms
+                   `waiters`, `newcomers`, `pool`), clients and tasks (`4x50`), `permits=50`,
+                   `delay=20` or `hold=400`, with times in ms
   one-key          how PostgreSQL slows down with the readers and processes of one key
   turns            turns per second on one key of MySQL and SQLite, and what each costs
   instructions     client instructions per cycle on memory:// and Redis, counted by callgrind

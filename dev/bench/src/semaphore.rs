@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::Options;
-use crate::library::Library;
+use crate::library::{Claim, Library};
 use crate::machine::hardware;
 use crate::relay::{self, Link};
 use crate::scenario::one_of;
@@ -39,10 +39,11 @@ struct Test {
     measure: fn(&mut Trial<'_>) -> Result<String>,
 }
 
-const TESTS: [Test; 3] = [
+const TESTS: [Test; 4] = [
     Test { name: "busy", shapes: &[(1, 200), (4, 50)], measure: busy },
     Test { name: "waiters", shapes: &[(1, 50)], measure: waiters },
     Test { name: "newcomers", shapes: &[(1, 50)], measure: newcomers },
+    Test { name: "pool", shapes: &[(3, 10)], measure: pool },
 ];
 
 struct Settings {
@@ -152,6 +153,13 @@ fn busy(trial: &mut Trial<'_>) -> Result<String> {
     Ok(format!("{in_use:.0}% in use | {requests:.2} | {}", trial.shares(&turns)))
 }
 
+/// Like [`busy`], but each turn takes up to three tenths of the permits.
+fn pool(trial: &mut Trial<'_>) -> Result<String> {
+    let limit = trial.settings.permits;
+    trial.load.claim = Claim::Permits { limit, count: (limit * 3 / 10).max(1) };
+    busy(trial)
+}
+
 /// Every task waits for a writer, which then releases the key.
 fn waiters(trial: &mut Trial<'_>) -> Result<String> {
     let mut writer = Worker::start(trial.program, Library::Leasehold, trial.url)?;
@@ -190,7 +198,8 @@ impl<'a> Trial<'a> {
 
     /// Returns the most permits that the tasks can hold at once.
     fn capacity(&self) -> u32 {
-        self.settings.permits.min(self.team.iter().map(|_| self.load.tasks).sum())
+        let most = self.load.tasks * self.load.claim.weight();
+        self.settings.permits.min(self.team.iter().map(|_| most).sum())
     }
 
     fn send(&mut self, until: u64, order: impl Fn(Load) -> Order) -> Result<()> {
@@ -234,10 +243,12 @@ impl<'a> Trial<'a> {
     }
 }
 
-/// Returns how many tasks held a permit during the window, on average.
+/// Returns how many permits were held during the window, on average.
 fn mean_holders(turns: &[Turn], window: &Range<u64>) -> f64 {
-    let within =
-        |turn: &Turn| turn.left.min(window.end).saturating_sub(turn.entered.max(window.start));
+    let within = |turn: &Turn| {
+        let held = turn.left.min(window.end).saturating_sub(turn.entered.max(window.start));
+        held * u64::from(1 + turn.further_permits)
+    };
     seconds(turns.iter().map(within).sum()) / seconds(window.end - window.start)
 }
 

@@ -42,6 +42,9 @@ pub(crate) struct Turn {
     /// After `release` returned.
     pub(crate) done: u64,
     pub(crate) token: Option<u64>,
+    /// How many permits the turn held beyond the first, if that varies.
+    #[serde(default)]
+    pub(crate) further_permits: u32,
     /// Whether this only records an error, and has no times.
     #[serde(default)]
     pub(crate) has_failed: bool,
@@ -64,8 +67,10 @@ pub(crate) fn verify(turns: &mut [Turn]) -> Result<()> {
 
 /// Fails if more than `limit` turns overlap on one key.
 pub(crate) fn verify_limit(turns: &[Turn], limit: u32) -> Result<()> {
-    let changes =
-        turns.iter().flat_map(|turn| [(turn.key, turn.entered, 1), (turn.key, turn.left, -1)]);
+    let changes = turns.iter().flat_map(|turn| {
+        let weight = i64::from(1 + turn.further_permits);
+        [(turn.key, turn.entered, weight), (turn.key, turn.left, -weight)]
+    });
     let mut changes: Vec<_> = changes.collect();
     changes.sort_unstable();
     let mut holders = 0;

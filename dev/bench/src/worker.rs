@@ -24,8 +24,9 @@ pub(crate) struct Job {
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) enum Order {
     Run(Load),
-    /// Like `Run`, but the holds vary by half of their length, errors are recorded instead of
-    /// ending the run, and every task stops at `until`, even if it is waiting.
+    /// Like `Run`, but the holds vary by half of their length, and the numbers of permits from one
+    /// to the claim's. Errors are recorded instead of ending the run, and every task stops at
+    /// `until`, even if it is waiting.
     KeepBusy(Load),
     /// Each task acquires once, and holds on until `until` or until this many tasks have entered.
     Fill(Load, u32),
@@ -148,11 +149,17 @@ async fn keep_busy(client: Arc<Client>, load: Load, task: u32) -> Result<Vec<Tur
     let key = load.key(task);
     let mut turns = Vec::new();
     while now() < load.until {
-        match timeout(time_until(load.until), enter(&client, &key, load.claim, task)).await {
+        let claim = match load.claim {
+            Claim::Permits { limit, count } => {
+                Claim::Permits { limit, count: fastrand::u32(1..=count) }
+            }
+            claim => claim,
+        };
+        match timeout(time_until(load.until), enter(&client, &key, claim, task)).await {
             Ok(Ok((guard, turn))) => {
                 let hold = Duration::from_millis(load.hold_ms).mul_f64(0.5 + fastrand::f64());
                 sleep(hold.min(time_until(load.until))).await;
-                turns.push(Turn { left: now(), ..turn });
+                turns.push(Turn { left: now(), further_permits: claim.weight() - 1, ..turn });
                 if let Ok(Err(error)) = timeout(time_until(load.until), guard.release()).await {
                     turns.push(failed(&error));
                 }
