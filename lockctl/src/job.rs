@@ -5,7 +5,7 @@ use std::error::Error as _;
 use std::fmt::Display;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use leasehold::recipes::{Job, Occurrence, Run, Skipped};
@@ -30,6 +30,7 @@ const CONFLICTS: [&str; 3] = ["shared", "permits", "fairness"];
 
 // The arguments that turn a run into a job.
 #[derive(Args, Debug)]
+#[command(group = ArgGroup::new("named").args(["once_per", "occurrence"]).multiple(true))]
 pub(crate) struct JobArgs {
     /// Run the command once per `minute`, `hour`, `day`, `week` or `month`, across all hosts.
     ///
@@ -53,6 +54,10 @@ pub(crate) struct JobArgs {
     #[arg(long, value_parser = positive_time, value_name = "TIME")]
     #[arg(requires = "occurrence", conflicts_with = "once_per")]
     remember: Option<Duration>,
+    /// Let no other host attempt the occurrence if the command exits with this code. Can be
+    /// repeated.
+    #[arg(long, value_parser = failure_code, value_name = "CODE", requires = "named")]
+    give_up_on: Vec<u8>,
     /// Skip the command if it started less than this long ago on any host, and do not wait for a
     /// run in progress. With `--once-per` or `--occurrence`, wait for the rest of the time.
     ///
@@ -68,6 +73,10 @@ fn occurrence_name(text: &str) -> std::result::Result<String, String> {
         return Err("expected a name of 1 to 200 bytes without control characters".into());
     }
     Ok(text.to_owned())
+}
+
+pub(crate) fn failure_code(text: &str) -> std::result::Result<u8, &'static str> {
+    text.parse().ok().filter(|code| *code != 0).ok_or("expected an exit code from 1 to 255")
 }
 
 /// The occurrence that this call is for.
@@ -142,7 +151,8 @@ pub(crate) async fn run(supervisor: &Supervisor<'_>, store: &Store, args: &RunAr
         is_etcd.set(locks.info().name() == "etcd");
         let job = build(locks, args, due.as_ref(), patience)?;
         let work = async |lease| {
-            let code = match (supervisor.run_job(locks, lease, &variables).await, &due) {
+            let result = supervisor.run_job(locks, lease, &variables, &args.job.give_up_on).await;
+            let code = match (result, &due) {
                 (Err(mut failure), Some(Due { occurrence, .. })) if failure.is_final => {
                     if give_up(&job, occurrence).await {
                         failure.message += &format!("; {}", way_out(locks, args, occurrence).await);
@@ -161,8 +171,9 @@ pub(crate) async fn run(supervisor: &Supervisor<'_>, store: &Store, args: &RunAr
             match job.run_detailed(due.occurrence.clone(), work).await? {
                 Run::Skipped(Skipped::GaveUp) => {
                     let message = format!(
-                        "`{}` has failed for {}: its command exited with 0, but left background \
-                         processes that had to be ended (see `--kill-leftovers` and `--close`); {}",
+                        "`{}` has failed for {}: its command exited with a code of \
+                         `--give-up-on`, or left background processes that had to be ended (see \
+                         `--kill-leftovers` and `--close`); {}",
                         args.key,
                         due.occurrence,
                         way_out(locks, args, &due.occurrence).await
@@ -283,8 +294,14 @@ mod tests {
 
     fn due(period: &str) -> Due {
         let once_per = Some(Period::parse(period).unwrap());
-        let args =
-            JobArgs { once_per, timezone: None, occurrence: None, remember: None, at_least: None };
+        let args = JobArgs {
+            once_per,
+            timezone: None,
+            occurrence: None,
+            remember: None,
+            give_up_on: Vec::new(),
+            at_least: None,
+        };
         args.due().unwrap().unwrap()
     }
 

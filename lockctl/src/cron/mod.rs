@@ -18,7 +18,7 @@ use self::report::{Attempt, Reporter};
 use crate::args::{LockArgs, positive_time, time};
 use crate::calendar::{self, DAY, Period};
 use crate::end::{Failure, Result};
-use crate::job::{OCCURRENCE, give_up};
+use crate::job::{OCCURRENCE, failure_code, give_up};
 use crate::lock::note;
 use crate::outage::Patience;
 use crate::run_args::{CommandArgs, LeftoverArgs, Limits, SignalTo};
@@ -57,6 +57,9 @@ pub(crate) struct CronArgs {
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..), value_name = "N")]
     #[arg(default_value_t = 3)]
     attempts: u32,
+    /// Make no further attempt if the command exits with this code. Can be repeated.
+    #[arg(long, value_parser = failure_code, value_name = "CODE")]
+    give_up_on: Vec<u8>,
     /// The delay after the first failed attempt, which doubles with each further one.
     #[arg(long, value_parser = backoff, value_name = "TIME", default_value = "10s")]
     backoff: Duration,
@@ -184,7 +187,8 @@ async fn serve(
         ];
 
         let attempt = Attempt::start(&run, args.attempts);
-        let result = supervisor.run_job(locks, run.lease().clone(), &variables).await;
+        let result =
+            supervisor.run_job(locks, run.lease().clone(), &variables, &args.give_up_on).await;
 
         // A shutdown is not to blame for the exit code of a command that was not told about it.
         let is_own_failure = match &result {

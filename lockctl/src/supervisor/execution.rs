@@ -42,6 +42,8 @@ pub(super) struct Exit {
     pub(super) code: u8,
     /// The signal that has cut its work short, whatever the code says.
     pub(super) interrupted_by: Option<Signal>,
+    /// Whether the code may be its reaction to a signal that this process has sent or received.
+    pub(super) was_signalled: bool,
 }
 
 /// How processes that were still running had to be ended.
@@ -86,6 +88,8 @@ pub(super) struct Execution<'a> {
     /// When that work runs out of time.
     grace_ends: Option<Instant>,
     interrupted_by: Option<Signal>,
+    /// Whether any signal was forwarded while the command was running.
+    has_forwarded: bool,
     /// Set from the exit of a successful command until its helpers are told to end.
     helpers: Option<HelperWait>,
     /// Set once the guardian has had to end a process.
@@ -122,6 +126,7 @@ impl<'a> Execution<'a> {
             withheld: None,
             grace_ends: None,
             interrupted_by: None,
+            has_forwarded: false,
             helpers: None,
             forced: None,
             status: None,
@@ -262,7 +267,14 @@ impl<'a> Execution<'a> {
                 let has_cut_helpers = self.limits.waits_for_helpers && self.forced.is_some();
                 let stop = self.stop.or(self.withheld);
                 let interrupted_by = self.interrupted_by.or(stop.filter(|_| has_cut_helpers));
-                Ok(Exit { code: exit_code(status), interrupted_by })
+
+                // A signal to the whole service or terminal can overtake the forwarded one.
+                let may_have_had =
+                    |signal| signals::was_received(signal) && !self.is_withheld(signal);
+                let was_signalled = self.has_forwarded
+                    || self.interrupted_by.is_some()
+                    || signals::STOP.into_iter().any(may_have_had);
+                Ok(Exit { code: exit_code(status), interrupted_by, was_signalled })
             }
             (failure, _) => Err(failure.unwrap_or_else(|| lost(None))),
         }
@@ -363,6 +375,7 @@ impl<'a> Execution<'a> {
     }
 
     fn forward(&mut self, Delivery { signal, from_terminal }: Delivery) {
+        self.has_forwarded |= self.status.is_none();
         let is_stop = signals::STOP.contains(&signal);
         let to = match self.args.signal_to {
             // The terminal misses descendants in other groups, such as those under `timeout`.

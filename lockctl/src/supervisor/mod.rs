@@ -152,15 +152,23 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Like [`run_command`](Self::run_command), but also fails if the command has exited with 0
-    /// because it was told to stop.
+    /// because it was told to stop. If it has exited by itself with one of the codes in
+    /// `give_up_on`, the failure is final.
     pub(crate) async fn run_job(
         &self,
         locks: &LockClient,
         lease: Lease,
         variables: &[(&str, &str)],
+        give_up_on: &[u8],
     ) -> Result<u8> {
-        match self.execute(locks, lease, variables).await? {
-            Exit { code: 0, interrupted_by: Some(signal) } => {
+        match self.execute(locks, lease.clone(), variables).await? {
+            Exit { code, was_signalled: false, .. }
+                if give_up_on.contains(&code) && lease.is_held() =>
+            {
+                let message = format!("exit code {code}, so the occurrence was given up");
+                Err(Failure { is_final: true, ..Failure::new(code, message) })
+            }
+            Exit { code: 0, interrupted_by: Some(signal), .. } => {
                 let message = "the command was told to stop, so its run does not count as done";
                 Err(Failure::new(signals::exit_code(signal.as_raw()), message))
             }

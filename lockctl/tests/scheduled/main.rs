@@ -8,6 +8,7 @@
 
 mod control;
 mod cron;
+mod giving_up;
 #[allow(dead_code, reason = "these tests need no terminal")]
 #[path = "../supervision/host.rs"]
 mod host;
