@@ -1,7 +1,5 @@
-# Every change runs `.ci/run`, the quick parts of the slow tier, and the other operating systems.
+# Every change runs `.ci/run`, a few parts of the release checks, and the other operating systems.
 # A manual run has every part. So has the nightly one, which uses fresh seeds instead of fixed ones.
-# It is free only in a public repository; CONTRIBUTING.md estimates what it costs in a private one.
-# `cargo xtask` installs the servers and tools that it needs.
 name: check
 
 on:
@@ -54,7 +52,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     outputs:
-      parts: ${{ steps.all.outputs.parts || '["builds", "licenses", "minimum-rust", "platforms", "tls"]' }}
+      parts: ${{ steps.all.outputs.parts || '["builds", "licenses", "platforms", "tls"]' }}
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
@@ -86,7 +84,7 @@ jobs:
       # The summary of the next step says how to replay this seed.
       - if: github.event_name == 'schedule'
         run: echo "LOCK_TESTKIT_SEED=$GITHUB_RUN_ID" >>"$GITHUB_ENV"
-      - run: cargo xtask test release ${{ matrix.part }}
+      - run: cargo xtask test ${{ matrix.part }}
 
   # A failure prints its rule, and the command that replays its seed. The run goes on after it, so
   # that a minor alarm cannot hide one that blocks a release.

@@ -1,4 +1,4 @@
-//! Selecting a store through the facade. `cargo xtask test release builds` also runs these tests
+//! Selecting a store through the facade. `cargo xtask test builds` also runs these tests
 //! without any features.
 
 use std::sync::Arc;

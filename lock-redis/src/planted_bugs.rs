@@ -38,7 +38,7 @@ macro_rules! caught {
     ($($test:ident: $right:literal => $wrong:literal by $case:ident;)*) => {
         $(
             #[test]
-            #[ignore = "`cargo xtask test release mistakes` runs it"]
+            #[ignore = "`cargo xtask test mistakes` runs it"]
             fn $test() {
                 is_caught($right, $wrong, stringify!($case));
             }

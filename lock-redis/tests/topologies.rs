@@ -1,4 +1,4 @@
-//! The conformance suite over a Unix socket, through a pool, through Sentinel, and in other modes.
+//! The conformance suite through a pool, through Sentinel, and in other modes over a Unix socket.
 
 #![allow(
     clippy::unwrap_used,
@@ -54,10 +54,6 @@ fn with_key_hooks<D: Send + Sync + 'static>(
         },
     )
 }
-
-conformance!(redis_unix, || async {
-    over_a_socket().await.pin_skips(include_str!("skips/shared_server.txt"))
-});
 
 conformance!(redis_permits_of_one, || async {
     over_a_socket()

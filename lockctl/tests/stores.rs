@@ -1,7 +1,7 @@
 //! The binary against every store, with and without TLS.
 //!
 //! A workspace build gives lockctl features that `cargo install` does not. `cargo xtask check` pins
-//! the difference, and the slow tier sets `LOCK_TEST_LOCKCTL` to test an installed binary.
+//! the difference, and a release sets `LOCK_TEST_LOCKCTL` to test an installed binary.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -260,42 +260,42 @@ mod conformance {
     }
 
     #[test]
-    #[ignore = "runs in `cargo xtask test release lockctl`"]
+    #[ignore = "runs in `cargo xtask test conformance-command`"]
     fn on_redis() {
         let server = redis::Server::start();
         passes(&server.url());
     }
 
     #[test]
-    #[ignore = "runs in `cargo xtask test release lockctl`"]
+    #[ignore = "runs in `cargo xtask test conformance-command`"]
     fn on_postgres() {
         let server = postgres::Server::start();
         passes(&server.url());
     }
 
     #[test]
-    #[ignore = "runs in `cargo xtask test release lockctl`"]
+    #[ignore = "runs in `cargo xtask test conformance-command`"]
     fn on_mysql() {
         let server = mysql::Server::start();
         passes(&server.url());
     }
 
     #[test]
-    #[ignore = "runs in `cargo xtask test release lockctl`"]
+    #[ignore = "runs in `cargo xtask test conformance-command`"]
     fn on_sqlite() {
         let directory = directory();
         passes(&format!("sqlite://{}", directory.path().join("locks.db").display()));
     }
 
     #[test]
-    #[ignore = "runs in `cargo xtask test release lockctl`"]
+    #[ignore = "runs in `cargo xtask test conformance-command`"]
     fn on_etcd() {
         let cluster = etcd::Cluster::single(&[]);
         passes(&cluster.url());
     }
 
     #[test]
-    #[ignore = "runs in `cargo xtask test release lockctl`"]
+    #[ignore = "runs in `cargo xtask test conformance-command`"]
     fn on_kubernetes() {
         let server = kubernetes::Server::start();
         passes(&server.url());

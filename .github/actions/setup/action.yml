@@ -3,7 +3,7 @@ description: Installs the compiler, and what `cargo xtask` needs to install serv
 
 inputs:
   rust:
-    description: The compiler. It is pinned, because a new clippy would fail an unchanged commit.
+    description: The compiler. It is pinned to the minimum version, and a new clippy would fail an unchanged commit.
     default: 1.100.1
   cache:
     description: The name of a cache of compiled dependencies. Without one, the job builds from scratch.
@@ -29,7 +29,7 @@ runs:
         save-if: ${{ inputs.save-cache == 'true' && github.ref == 'refs/heads/main' }}
         cache-bin: false
 
-    # For MySQL, Kubernetes, MinIO, Valkey, `cargo-deny` and other compilers.
+    # For MySQL, Kubernetes, MinIO, Valkey and `cargo-deny`.
     - if: runner.os == 'Linux'
       uses: mamba-org/setup-micromamba@v3
       with:

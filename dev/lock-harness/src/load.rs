@@ -1,6 +1,6 @@
 //! Allowances for a loaded machine.
 
-/// Returns whether this is a soak run: a part of the slow tier that has the machine to itself.
+/// Returns whether this is a soak run: a part of the nightly tier that expects a quiet machine.
 pub fn is_soak() -> bool {
     std::env::var_os("LOCK_TESTKIT_SOAK").is_some()
 }

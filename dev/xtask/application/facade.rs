@@ -1,4 +1,4 @@
-//! Tests for the application of `cargo xtask test release new-application`.
+//! Tests for the application of `cargo xtask test new-application`.
 //!
 //! It depends on none of our crates but `leasehold`, so a macro that named another one would fail
 //! to compile here.

@@ -31,10 +31,11 @@ usage: cargo xtask <command>
                         server, in a few minutes
   test <store>          redis, postgres, mysql, sqlite, etcd, kubernetes, dynamodb or object-store
   test ci               every store and `check`; `.ci/run` runs `test` and then this
-  test release [part…]  the slow tier: the suites at full size and with default timeouts,
-                        compatibility, and the builds that users get;
-                        without names, it resumes an unfinished run on the same commit
-  list [--json]         describes those parts, or prints only their names
+  test release          the builds that users get, the packages, the API and compatibility;
+                        it resumes an unfinished run on the same commit
+  test nightly          the suites at full size and with default timeouts; it resumes too
+  test <part…>          some parts of those two
+  list [--json]         describes the parts, or prints only their names
   test portable         what runs on Windows and macOS: a build of the crates, and the suites in memory
 
   check [name]          formatting, lints, docs, links, imports and dependencies; changes no file
@@ -86,7 +87,8 @@ fn dispatch(args: &[&str]) -> Result<ExitCode> {
         ["test"] => test::quick(),
         ["test", "ci"] => test::ci(),
         ["test", "portable"] => test::portable(),
-        ["test", "release", ref parts @ ..] => test::release(parts),
+        ["test", "release"] => test::tier(test::Tier::Release),
+        ["test", "nightly"] => test::tier(test::Tier::Nightly),
         ["test", "--", ref extra @ ..] => test::cargo_test(extra),
         ["test", ref names @ ..] => test::stores_or_parts(names),
         ["list"] => test::list(),

@@ -17,11 +17,6 @@ pub(crate) fn version() -> Result<String> {
     text(&find(workspace()?, FACADE)?.package, "version")
 }
 
-/// Returns the minimum Rust version of the workspace.
-pub(crate) fn rust_version() -> Result<String> {
-    text(&find(workspace()?, FACADE)?.package, "rust_version")
-}
-
 /// Returns the versions of a normal dependency that a member accepts, such as `>=0.32, <0.45`.
 pub(crate) fn requirement(member: &str, dependency: &str) -> Result<String> {
     let dependencies = &find(workspace()?, member)?.package["dependencies"];
@@ -157,9 +152,8 @@ mod tests {
     }
 
     #[test]
-    fn finds_the_versions_of_the_workspace() {
+    fn finds_the_version_of_the_workspace() {
         assert_eq!(version().unwrap(), env!("CARGO_PKG_VERSION"));
-        assert_eq!(rust_version().unwrap(), env!("CARGO_PKG_RUST_VERSION"));
     }
 
     #[test]

@@ -5,22 +5,18 @@ use std::{fs, process::Command, time::Duration};
 use crate::{
     manifest,
     run::{Result, cargo, run, show, stream, try_all},
-    toolchain::{MACOS, Toolchain, WINDOWS},
+    toolchain::{MACOS, WINDOWS, cargo_for},
     tools,
 };
-
-/// The newest version for which conda-forge has the standard libraries of both systems.
-const FALLBACK_COMPILER: &str = "1.96.0";
 
 /// How long a build may take to find out that it needs Unix.
 const TIMEOUT: Duration = Duration::from_mins(30);
 
 /// Checks the libraries for both systems and `lockctl` for macOS, and names what it leaves out.
 pub(crate) fn cross_check() -> Result<String> {
-    let toolchain = Toolchain::cross(&[MACOS, WINDOWS], FALLBACK_COMPILER)?;
     let check = |target, selection: &str| {
-        let words = format!("check --locked --all-features --target {target} {selection}");
-        without_c_code(toolchain.cargo(&words)?, target)
+        let words = format!("check --locked --all-features {selection}");
+        without_c_code(cargo_for(target, &words)?, target)
     };
 
     let libraries = format!("-p {}", manifest::libraries()?.join(" -p "));
@@ -34,8 +30,7 @@ pub(crate) fn cross_check() -> Result<String> {
         ],
         |outcome| outcome,
     )?;
-    let version = toolchain.version();
-    Ok(format!("{WINDOWS} and {MACOS} with Rust {version}; left out: the dependencies' C code"))
+    Ok(format!("{WINDOWS} and {MACOS}; left out: the dependencies' C code"))
 }
 
 /// Runs what needs no server on this system: a check of every library, and the suites in memory.

@@ -1,6 +1,5 @@
 //! The commands that run tests. [`tiers`] says which tests each of them selects.
 
-mod background;
 mod binaries;
 mod cases;
 mod dist;
@@ -26,10 +25,10 @@ use std::{
 
 use crate::run::{Result, cargo};
 use crate::{platforms, simulate};
-use background::Background;
 use binaries::{build, build_unoptimized, select};
 use downloads::{AZURITE, DYNALITE, Download, KUBERNETES, MINIO};
 use jobs::Job;
+pub(crate) use parts::Tier;
 use progress::Progress;
 use schedule::{Pace, Schedule};
 use servers::{
@@ -60,19 +59,18 @@ const STORES: [Store; 8] = [
 /// Describes the stores and parts that the commands accept.
 pub(crate) fn list() -> Result<ExitCode> {
     println!("stores, for `test <store>`:\n  {}", STORES.map(|(name, ..)| name).join(", "));
-    println!("\nparts, for `test release [part…]`:");
-    for (name, what) in parts::described()? {
-        let mark = if parts::needs_a_quiet_machine(&name) { '*' } else { ' ' };
-        println!("{mark} {name:<31} {what}");
+    for tier in Tier::ALL {
+        println!("\nparts of `test {}`, for `test <part>`:", tier.name());
+        for (name, what) in parts::described(tier)? {
+            println!("  {name:<31} {what}");
+        }
     }
-    println!("\n* keeps the default timeouts, and needs a quiet machine");
     Ok(ExitCode::SUCCESS)
 }
 
 /// Prints the names of the parts, for a workflow that gives each of them a machine.
 pub(crate) fn list_as_json() -> Result<ExitCode> {
-    let names = parts::described()?.into_iter().map(|(name, _)| name);
-    println!("{}", serde_json::Value::from_iter(names));
+    println!("{}", serde_json::Value::from_iter(parts::names(&Tier::ALL)?));
     Ok(ExitCode::SUCCESS)
 }
 
@@ -144,13 +142,13 @@ pub(crate) fn ci() -> Result<ExitCode> {
     Ok(session.end())
 }
 
-/// Tests the named stores or, if they are not stores, the named parts of the release checks.
+/// Tests the named stores or, if they are not stores, the named parts of the slow tiers.
 pub(crate) fn stores_or_parts(names: &[&str]) -> Result<ExitCode> {
     let find = |name: &&str| STORES.into_iter().find(|(store, ..)| store == name);
     let found: Vec<_> = names.iter().filter_map(find).collect();
     match names.iter().find(|name| find(name).is_none()) {
         None => stores(found),
-        Some(_) if found.is_empty() => release(names),
+        Some(_) if found.is_empty() => named_parts(names),
         Some(name) => Err(format!("`{name}` is not a store; `cargo xtask list` shows them")),
     }
 }
@@ -162,30 +160,50 @@ fn stores(stores: Vec<Store>) -> Result<ExitCode> {
         session.step(name, |session| {
             servers::ensure(programs)?;
             session.download(others)?;
-            let package = format!("lock-{name}");
-            let build = build(&tiers::ci_targets(Some(&package)))?;
-            let tests = select(&build.binaries, tiers::in_ci());
-            let mut schedule = Schedule::new(&tests, Pace::CI);
-            schedule
-                .background
-                .jobs
-                .push(Job::new("doctests", doctests(&format!("-p {package}"))).in_background());
+            let mut schedule = Schedule::of_store(name)?;
+            let doctests = Job::new("doctests", doctests(&format!("-p lock-{name}")));
+            schedule.background.jobs.push(doctests.in_background());
             session.run_jobs(schedule).map(|()| String::new())
         });
     }
     Ok(session.end())
 }
 
-/// Runs the named parts of the release checks, or all that have not yet passed on this commit.
-pub(crate) fn release(names: &[&str]) -> Result<ExitCode> {
-    let all: Vec<_> = parts::described()?.into_iter().map(|(name, _)| name).collect();
-    let known = [all.clone(), parts::covered_targets()?].concat();
+/// Runs the parts of a tier that have not yet passed on this commit.
+pub(crate) fn tier(tier: Tier) -> Result<ExitCode> {
+    let all = parts::names(&[tier])?;
+    with_parts(tier.name(), |session, progress| {
+        if !progress.is_kept() {
+            println!(
+                "this run cannot be resumed, because the working tree differs from its commit"
+            );
+        }
+        for name in &all {
+            match progress.passed(name) {
+                Some(line) => session.note(format!("{line} (in an earlier run on this commit)")),
+                None => run_part(session, progress, name),
+            }
+        }
+        if all.iter().all(|name| progress.passed(name).is_some()) {
+            all.iter().for_each(|name| progress.forget(name));
+        }
+    })
+}
+
+fn named_parts(names: &[&str]) -> Result<ExitCode> {
+    let known = [parts::names(&Tier::ALL)?, parts::only_by_name()?].concat();
     if let Some(name) = names.iter().find(|name| !known.iter().any(|part| part == *name)) {
         return Err(format!(
             "unknown name `{name}`; `cargo xtask list` shows the stores and parts"
         ));
     }
+    with_parts(&names.join(" "), |session, progress| {
+        names.iter().for_each(|name| run_part(session, progress, name));
+    })
+}
 
+/// Prepares a session for parts. `arguments` are those of `cargo xtask test`.
+fn with_parts(arguments: &str, run: impl FnOnce(&mut Session, &Progress)) -> Result<ExitCode> {
     let start = Instant::now();
     let mut session = Session::begin()?;
     session.set_variable(("LOCK_TESTKIT_SLOW", "1"));
@@ -193,56 +211,20 @@ pub(crate) fn release(names: &[&str]) -> Result<ExitCode> {
     let seed = env::var(SEED).ok();
     if let Some(seed) = &seed {
         seed.parse::<u64>().map_err(|_| format!("{SEED} must be a whole number, not {seed:?}"))?;
-        let replay = format!("{SEED}={seed} cargo xtask test release {}", names.join(" "));
+        let replay = format!("{SEED}={seed} cargo xtask test {arguments}");
         let note = format!("to replay a failure, run this on the same commit: {replay}");
         println!("{note}");
         session.note(note);
     }
 
-    let progress = Progress::open(seed.as_deref())?;
-    match names {
-        [] => run_all_parts(&mut session, &progress, &all),
-        _ => run_parts(&mut session, &progress, names),
-    }
+    run(&mut session, &Progress::open(seed.as_deref())?);
     session.note(format!("this run took {} s", start.elapsed().as_secs()));
     Ok(session.end())
 }
 
-/// Runs the parts that need a quiet machine, and then the others, some of them in the background.
-fn run_all_parts(session: &mut Session, progress: &Progress, all: &[String]) {
-    if !progress.is_kept() {
-        println!("this run cannot be resumed, because the working tree differs from its commit");
-    }
-
-    let mut quiet = Vec::new();
-    let mut others = Vec::new();
-    let mut in_background = Vec::new();
-    for name in all.iter().map(String::as_str) {
-        match progress.passed(name) {
-            Some(line) => session.note(format!("{line} (in an earlier run on this commit)")),
-            None if parts::needs_a_quiet_machine(name) => quiet.push(name),
-            None if background::PARTS.contains(&name) => in_background.push(name),
-            None => others.push(name),
-        }
-    }
-
-    run_parts(session, progress, &quiet);
-    let background = (!in_background.is_empty()).then(|| Background::start(&in_background));
-    run_parts(session, progress, &others);
-    if let Some(background) = background {
-        session.step("background parts", |_| background?.finish());
-    }
-
-    if all.iter().all(|name| progress.passed(name).is_some()) {
-        progress.forget();
-    }
-}
-
-fn run_parts(session: &mut Session, progress: &Progress, names: &[&str]) {
-    for name in names {
-        if let Err(error) = progress.record(name, || parts::run(session, name)) {
-            session.note(format!("a resumed run will repeat `{name}`: {error}"));
-        }
+fn run_part(session: &mut Session, progress: &Progress, name: &str) {
+    if let Err(error) = progress.record(name, || parts::run(session, name)) {
+        session.note(format!("a resumed run will repeat `{name}`: {error}"));
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 use crate::run::{Result, cargo, command, output, run};
 
 /// The variable that moves the tools and their builds out of the target directory.
-pub(crate) const VARIABLE: &str = "LOCK_TEST_TOOLS";
+const VARIABLE: &str = "LOCK_TEST_TOOLS";
 
 /// Returns Cargo's target directory.
 pub(crate) fn target() -> PathBuf {

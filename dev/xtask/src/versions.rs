@@ -1,4 +1,4 @@
-//! Builds the crates as users do: outside the checkout, from packages, with another compiler, or
+//! Builds the crates as users do: outside the checkout, from packages, for another target, or
 //! with other dependency versions than our lock file has.
 //!
 //! Cargo ignores a library's lock file, so users get any version that the manifests allow.
@@ -6,7 +6,6 @@
 mod application;
 mod arm;
 mod bounds;
-mod compiler;
 mod copy;
 mod exporters;
 mod install;
@@ -20,7 +19,6 @@ mod rehearsal;
 pub(crate) use application::{kube_3, new_application};
 pub(crate) use arm::arm;
 pub(crate) use bounds::{minimal_versions, rusqlite_range};
-pub(crate) use compiler::minimum_rust;
 pub(crate) use install::install_lockctl;
 pub(crate) use pins::pinned_programs;
 pub(crate) use rehearsal::rehearsal;

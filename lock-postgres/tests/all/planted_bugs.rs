@@ -47,7 +47,7 @@ caught! {
 macro_rules! caught_later {
     ($($test:ident: $right:literal => $wrong:literal by $case:ident;)*) => {
         caught! {
-            $(#[ignore = "`cargo xtask test release mistakes` runs it"] $test: $right => $wrong by $case;)*
+            $(#[ignore = "`cargo xtask test mistakes` runs it"] $test: $right => $wrong by $case;)*
         }
     };
 }

@@ -1,7 +1,7 @@
 //! The model checks: properties that must hold, and mutants that must be caught.
 //!
 //! Plain `cargo test` checks the small models, which take seconds without optimization and catch
-//! every mutant. `cargo xtask test release model` also checks the large ones.
+//! every mutant. `cargo xtask test model` also checks the large ones.
 
 use stateright::{Checker, Model};
 
@@ -143,7 +143,7 @@ mod large {
 
     /// Covers F1, Q1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn tokens_are_unique_and_increase_on_3_nodes() {
         assert!(holds(World { give_up: 1, ..World::new(3, 2) }) > 1_000);
         assert!(holds(World { give_up: 1, proposals: true, ..World::new(3, 2) }) > 1_000);
@@ -151,7 +151,7 @@ mod large {
 
     /// Covers F1, Q1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn tokens_are_unique_and_increase_on_an_even_number_of_nodes() {
         holds(World::new(2, 3));
         holds(World { proposals: true, ..World::new(2, 3) });
@@ -160,7 +160,7 @@ mod large {
 
     /// Covers F1, Q1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn tokens_are_unique_and_increase_on_5_nodes() {
         assert!(holds(World { give_up: 1, ..World::new(5, 2) }) > 100_000);
         assert!(holds(World { proposals: true, ..World::new(5, 2) }) > 1_000_000);
@@ -168,28 +168,28 @@ mod large {
 
     /// Covers F1, Q1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn tokens_are_unique_and_increase_over_3_acquisitions() {
         assert!(holds(World::new(3, 3)) > 1_000_000);
     }
 
     /// Covers F1, Q1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn duplicate_requests_are_harmless() {
         holds(World { repeats: true, ..World::new(3, 2) });
     }
 
     /// Covers F1, Q1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn data_loss_is_harmless_if_time_is_a_floor() {
         holds(World { forget: 1, time_is_a_floor: true, ..World::new(3, 2) });
     }
 
     /// Covers E1, U1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn retried_claims_leave_nothing_behind() {
         assert!(holds(World { attempts: 2, give_up: 1, ..World::new(3, 1) }) > 10_000);
         assert!(holds(World { attempts: 1, ..World::new(2, 2) }) > 10_000);
@@ -197,7 +197,7 @@ mod large {
 
     /// Covers E1, U1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn claims_that_time_out_twice_leave_nothing_behind() {
         assert!(holds(World { attempts: 2, give_up: 2, ..World::new(3, 1) }) > 100_000);
         assert!(holds(World { attempts: 1, give_up: 1, ..World::new(2, 2) }) > 1_000_000);
@@ -205,7 +205,7 @@ mod large {
 
     /// Covers F1, Q1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn renewal_keeps_the_token_despite_two_timeouts() {
         let world = World { skewed: true, attempts: 1, give_up: 2, ..World::new(3, 1) };
         assert!(holds(world) > 100_000);
@@ -215,7 +215,7 @@ mod large {
     ///
     /// Covers E1, U1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn late_undo_cannot_release_the_next_attempt() {
         let world = World { attempts: 2, give_up: 1, first_alone: true, ..World::new(2, 2) };
         assert!(holds(world) > 1_000_000);
@@ -223,7 +223,7 @@ mod large {
 
     /// Covers E1, Q1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn lock_is_mutually_exclusive_on_3_nodes() {
         holds(timed(3, 3));
         assert!(holds(timed(3, 4)) > 1_000_000);
@@ -231,14 +231,14 @@ mod large {
 
     /// Covers G1, G6, Q1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn overlapping_renewals_are_safe_on_2_nodes() {
         assert!(holds(World { overlaps: true, ..timed(2, 3) }) > 10_000);
     }
 
     /// Covers M1, F1, Q1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn tokens_increase_between_readers_and_a_writer() {
         assert!(holds(World { give_up: 1, ..readers(1, 2) }) > 1_000);
         assert!(holds(World { attempts: 1, readers: 1, ..World::new(2, 2) }) > 10_000);
@@ -247,7 +247,7 @@ mod large {
 
     /// Covers M1, Q1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn writer_never_overlaps_two_readers() {
         assert!(holds(World { readers: 2, clients: 3, renews: false, ..timed(3, 3) }) > 1_000_000);
         assert!(holds(World { readers: 1, ..timed(3, 3) }) > 100_000);
@@ -257,7 +257,7 @@ mod large {
     ///
     /// Covers Q1.
     #[test]
-    #[ignore = "takes long without optimization: `cargo xtask test release model`"]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
     fn detects_mutants_on_3_nodes() {
         let tokens = World { give_up: 1, ..World::new(3, 2) };
         for (world, mutant) in [

@@ -14,7 +14,7 @@ pub(crate) const NEED_ONE_PROVIDER: [&str; 6] =
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tier {
     /// Loops in real time run for as long as they may, and nearly every case runs on one provider
-    /// and then on two. This is what third parties and the slow tier get.
+    /// and then on two. This is what third parties and the nightly tier get.
     Full,
     /// Loops have fixed counts, so that a busy machine tests as much as a quiet one.
     Quick,

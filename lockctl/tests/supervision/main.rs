@@ -1,7 +1,7 @@
 //! Process supervision: which processes end, when, and by which signal.
 //!
 //! `LOCK_TEST_LOCKCTL` selects another binary. The ignored tests are slow or need namespaces, and
-//! run in `cargo xtask test release supervision`.
+//! run in `cargo xtask test supervision`.
 //!
 //! A script that waits for a signal ends with `exec`, because a process that `sh` is about to start
 //! misses the signal.

@@ -85,7 +85,9 @@ async fn run(args: &[&str]) -> Result {
         ["turns", name, dir, seconds, pause] => {
             let length = Duration::from_secs(seconds.parse()?);
             let pause = Duration::from_millis(pause.parse()?);
-            let client = LockClient::new(provider);
+            // The peers race for one record, and a busy machine slows a cloud store's emulator down.
+            let client = LockClient::builder(provider).request_timeout(Duration::from_secs(20));
+            let client = client.build()?;
             let room = Room::new(dir, name);
             println!("{}", turns::take(&client, &room, length, pause).await?);
             Ok(())

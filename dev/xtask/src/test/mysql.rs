@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use super::{session::Session, tiers};
+use super::{schedule::Schedule, servers, session::Session};
 use crate::{
     run::{Result, cargo, output},
     tools,
@@ -18,27 +18,33 @@ pub(super) const PART: &str = "mysql-8.4";
 /// The environment variable that points to the MySQL or MariaDB binaries.
 pub(super) const VARIABLE: &str = "LOCK_TEST_MYSQL";
 
-/// Runs every test target of `lock-mysql` and the crowds, and returns the server's version.
+/// Runs the tests that CI has for `lock-mysql`, and returns the server's version.
 pub(super) fn run(session: &mut Session) -> Result<String> {
-    let programs = match configured() {
-        Some(programs) => programs,
-        None => tools::from_conda_forge("mysql-8.4", "mysql-server=8.4 mysql-client=8.4")
-            .map_err(|error| format!("{error}; or set {VARIABLE} to MySQL's `bin` directory"))?
-            .join("bin"),
-    };
+    let programs = programs()?;
     let mut version = Command::new(programs.join("mysqld"));
     version.arg("--version");
     let version = output(version)?;
     let mut words = version.split_whitespace().skip_while(|word| *word != "Ver");
 
-    let mut test = cargo("test -p lock-mysql --all-features --no-fail-fast --lib --test *");
-    test.env(VARIABLE, &programs).envs([tiers::CI_EFFORT]);
-    session.run(test)?;
-
-    let mut crowds = cargo("test --workspace --all-features --test crowd mysql::");
-    crowds.env(VARIABLE, &programs);
-    session.run(crowds)?;
+    servers::ensure(&[servers::OPENSSL])?;
+    session.run_jobs(Schedule::of_store("mysql")?.with_variable((VARIABLE, programs)))?;
     Ok(format!("MySQL {}", words.nth(1).unwrap_or("of an unknown version")))
+}
+
+pub(super) fn crowds(session: &mut Session) -> Result<String> {
+    let mut crowds = cargo("test --workspace --all-features --test crowd mysql::");
+    crowds.env(VARIABLE, programs()?);
+    session.run(crowds).map(|()| String::new())
+}
+
+/// Returns the directory with MySQL's programs, which are installed if necessary.
+fn programs() -> Result<PathBuf> {
+    if let Some(programs) = configured() {
+        return Ok(programs);
+    }
+    let prefix = tools::from_conda_forge("mysql-8.4", "mysql-server=8.4 mysql-client=8.4")
+        .map_err(|error| format!("{error}; or set {VARIABLE} to MySQL's `bin` directory"))?;
+    Ok(prefix.join("bin"))
 }
 
 /// Returns the directory in [`VARIABLE`], unless it holds MariaDB.

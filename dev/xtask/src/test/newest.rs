@@ -13,7 +13,7 @@ use super::{downloads, session::Session};
 use crate::{
     manifest,
     run::{self, Result, cargo, output, try_all},
-    sources, tools,
+    sources, tools, versions,
 };
 
 /// The drivers whose versions the summary lists.
@@ -42,7 +42,10 @@ pub(super) fn run(session: &mut Session) -> Result<String> {
     session.download(&downloads::ALL)?;
     let root = copy_without_lock_file()?;
     let versions = resolve(&root)?;
-    session.run(cargo_in(&root, TESTS)?)?;
+    let mut tests = cargo_in(&root, TESTS)?;
+    // As `cargo install` builds it, without the features that other crates enable.
+    tests.env("LOCK_TEST_LOCKCTL", versions::install_lockctl()?);
+    session.run(tests)?;
     Ok(versions)
 }
 

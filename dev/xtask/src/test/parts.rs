@@ -1,4 +1,4 @@
-//! The parts of the release checks.
+//! The parts of the release checks, and of the nightly tier.
 
 use std::{fs, process::Command};
 
@@ -17,103 +17,109 @@ use crate::{
 /// A part's name and description, and a function that runs it and returns a remark for the summary.
 type Part = (&'static str, &'static str, fn(&mut Session) -> Result<String>);
 
-/// The parts that need a quiet machine, other than the [`GROUPS`].
-const QUIET_PARTS: [Part; 2] = [
-    ("valkey", "the lock suite on Valkey", suites::valkey),
-    (
-        "lockctl",
-        "the latest commit's binary, installed without `--locked`, on every store",
-        lockctl,
-    ),
-];
+/// The tests that are too slow for every change.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Tier {
+    /// What only a release can check. None of it may depend on the machine's load.
+    Release,
+    Nightly,
+}
 
-/// The test targets that need a quiet machine.
-const QUIET_TARGETS: [&str; 3] = [
-    // Its processes contend for one record with the default timeouts, so a release can time out if
-    // load slows down a cloud store's emulator.
-    "compat/rolling",
-    // It expects 10,000 locks to be renewed without a write, which takes prompt keep-alives.
-    "lock-etcd/campaigns",
-    // Its clients keep the default timeouts, and share two cores with the server.
-    "lock-load/crowd",
-];
+impl Tier {
+    pub(super) const ALL: [Self; 2] = [Self::Release, Self::Nightly];
 
-/// The other parts, except for test targets with `test = false`, which are named `crate/target`.
-const PARTS: [Part; 20] = [
-    ("workspace", "the tests that neither CI nor another part has", suites::workspace),
-    ("supervision", "`lockctl` as PID 1 and under stress; needs user namespaces", supervision),
-    ("tls", "the stores built alone, on servers that offer only TLS 1.2 or only 1.3", tls),
-    (mysql::PART, "the tests of `lock-mysql` on MySQL instead of MariaDB", mysql::run),
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Release => "release",
+            Self::Nightly => "nightly",
+        }
+    }
+}
+
+const RELEASE: [Part; 15] = [
+    ("licenses", "the dependencies against `deny.toml`", |_| licenses()),
     ("builds", "each published crate built alone", |_| builds::each_crate()),
     ("platforms", "`cargo check` for Windows and macOS", |_| platforms::cross_check()),
-    ("arm", "the README's program and contended locks on Arm64, under qemu", |_| {
-        servers::ensure(&[&servers::ARM[..], &[servers::REDIS]].concat())?;
-        versions::arm(servers::redis()?)
-    }),
+    ("tls", "the stores built alone, on servers that offer only TLS 1.2 or only 1.3", tls),
     ("new-application", "the manual's `cargo add` commands, without our lock file", |_| {
         servers::ensure(&[servers::REDIS])?;
         versions::new_application(servers::redis()?)
     }),
-    ("newest-drivers", "`lockctl` on every store, with the newest drivers", newest::run),
+    ("newest-drivers", "`lockctl` on every store, installed without `--locked`", newest::run),
     ("pinned-programs", "programs that pin old versions of their dependencies", |_| {
         versions::pinned_programs()
     }),
     ("kube-3", "the manual's commands for a program that uses `kube` 3", |_| versions::kube_3()),
-    ("minimum-rust", "every crate and the quick tier with the oldest compiler", |_| {
-        servers::ensure(&[servers::REDIS])?;
-        versions::minimum_rust()
-    }),
     ("minimal-versions", "the lowest version of each direct dependency", |_| {
         versions::minimal_versions()
     }),
-    ("licenses", "the dependencies against `deny.toml`", |_| licenses()),
     ("api", "the public API against the newest release", |_| api::check()),
     (
         "released-programs",
         "the newest release's manual and examples on today's crates",
         released::run,
     ),
+    (ROLLING, "the newest release beside this version, on each store", |session| {
+        run_target(session, ROLLING)
+    }),
+    (mysql::PART, "CI's tests of `lock-mysql`, on MySQL instead of MariaDB", mysql::run),
     ("mistakes", "that CI's suites catch plausible bugs in the Lua and the SQL", mistakes),
-    ("year", "scheduled jobs in the weeks around a year's clock changes", |_| year()),
-    ("model", "the large models of the quorum and the register; needs 8 GB", |_| model()),
     ("packages", "a rehearsal of publishing, and programs built from the packages alone", |_| {
         servers::ensure(&[servers::REDIS])?;
         versions::rehearsal(servers::redis()?)
     }),
 ];
 
-/// The test target that the part `lockctl` runs on an installed binary.
+/// The nightly tier also has the [`GROUPS`], and the test targets with `test = false`, which are
+/// named `crate/target`.
+const NIGHTLY: [Part; 8] = [
+    ("workspace", "the tests that neither CI nor another part has", suites::workspace),
+    ("valkey", "the lock suite on Valkey", suites::valkey),
+    ("mysql-crowds", "the crowds on MySQL instead of MariaDB", mysql::crowds),
+    ("conformance-command", "`lockctl conformance` on six stores", conformance_command),
+    ("supervision", "`lockctl` as PID 1 and under stress; needs user namespaces", supervision),
+    ("arm", "the README's program and contended locks on Arm64, under qemu", |_| {
+        servers::ensure(&[&servers::ARM[..], &[servers::REDIS]].concat())?;
+        versions::arm(servers::redis()?)
+    }),
+    ("year", "scheduled jobs in the weeks around a year's clock changes", |_| year()),
+    ("model", "the large models of the quorum and the register; needs 8 GB", |_| model()),
+];
+
+const ROLLING: &str = "compat/rolling";
 const LOCKCTL_STORES: &str = "lockctl/stores";
+const BENCHMARK: &str = "lock-kubernetes/measurements";
 
-/// Lists all parts with their descriptions, in the order in which they run.
-pub(super) fn described() -> Result<Vec<(String, String)>> {
-    let groups = GROUPS.iter().map(|group| (group.name, group.description));
-    let others = QUIET_PARTS.iter().chain(&PARTS).map(|&(name, what, _)| (name, what));
-    let mut parts: Vec<_> =
-        groups.chain(others).map(|(name, what)| (name.to_owned(), what.to_owned())).collect();
+/// Lists the parts of a tier with their descriptions, in the order in which they run.
+pub(super) fn described(tier: Tier) -> Result<Vec<(String, String)>> {
+    let describe = |&(name, what, _): &Part| (name.to_owned(), what.to_owned());
+    if tier == Tier::Release {
+        return Ok(RELEASE.iter().map(describe).collect());
+    }
 
-    for target in manifest::opt_in_tests()?.iter().filter(|name| !is_in_other_parts(name)) {
+    let groups = GROUPS.iter().map(|group| (group.name.to_owned(), group.description.to_owned()));
+    let mut parts: Vec<_> = groups.chain(NIGHTLY.iter().map(describe)).collect();
+    for target in manifest::opt_in_tests()?.iter().filter(|name| !is_only_by_name(name)) {
         parts.push((target.trim_start_matches("dev/").to_owned(), summary_of(target)));
     }
+    parts.retain(|(name, _)| name != ROLLING);
     Ok(parts)
 }
 
-/// Lists the test targets that can be run by name, although other parts have all their tests.
-pub(super) fn covered_targets() -> Result<Vec<String>> {
+pub(super) fn names(tiers: &[Tier]) -> Result<Vec<String>> {
+    let described = tiers.iter().map(|tier| described(*tier)).collect::<Result<Vec<_>>>()?;
+    Ok(described.into_iter().flatten().map(|(name, _)| name).collect())
+}
+
+/// Lists the test targets that belong to no tier: a benchmark, and those that other parts cover.
+pub(super) fn only_by_name() -> Result<Vec<String>> {
     let mut targets = manifest::opt_in_tests()?;
-    targets.retain(|name| is_in_other_parts(name));
+    targets.retain(|name| is_only_by_name(name));
     Ok(targets)
 }
 
-fn is_in_other_parts(target: &str) -> bool {
-    target == LOCKCTL_STORES || suites::is_divided(target)
-}
-
-/// Returns whether a part keeps the default timeouts, so that nothing else should run beside it.
-pub(super) fn needs_a_quiet_machine(name: &str) -> bool {
-    GROUPS.iter().any(|group| group.name == name)
-        || QUIET_PARTS.iter().any(|part| part.0 == name)
-        || QUIET_TARGETS.contains(&name)
+fn is_only_by_name(target: &str) -> bool {
+    [LOCKCTL_STORES, BENCHMARK].contains(&target) || suites::is_divided(target)
 }
 
 /// Returns the first sentence of the documentation of the test target `crate/target`.
@@ -125,13 +131,12 @@ fn summary_of(name: &str) -> String {
     docs.trim().split('.').next().unwrap_or_default().to_owned()
 }
 
-/// Runs one of the parts that [`described`] lists, or one of the [`covered_targets`]. Returns its
-/// line of the summary if it has passed.
+/// Runs a part or a test target. Returns its line of the summary if it has passed.
 pub(super) fn run(session: &mut Session, name: &str) -> Option<String> {
     if let Some(group) = GROUPS.iter().find(|group| group.name == name) {
         return session.step(name, |session| group.run(session));
     }
-    match QUIET_PARTS.iter().chain(&PARTS).find(|(part, ..)| *part == name) {
+    match RELEASE.iter().chain(&NIGHTLY).find(|(part, ..)| *part == name) {
         Some((.., part)) => session.step(name, part),
         None => session.step(name, |session| run_target(session, name)),
     }
@@ -148,6 +153,10 @@ fn run_target(session: &mut Session, name: &str) -> Result<String> {
     if tiers::VARIANTS.contains(&name) {
         test.envs([tiers::CI_EFFORT]);
     }
+    // CI runs the same mutants in virtual time.
+    if name == "lock-testkit/virtual_time" {
+        test.args(["--", "--skip", "_mutants::"]);
+    }
     session.run(test).map(|()| String::new())
 }
 
@@ -163,13 +172,11 @@ fn test_target(name: &str) -> Result<Command> {
     Ok(cargo(&format!("test {selection} --all-features --no-fail-fast --test {target}")))
 }
 
-/// Tests `lockctl` as `cargo install` builds it, without features enabled by other crates, on one
-/// store at a time.
-fn lockctl(session: &mut Session) -> Result<String> {
+/// Runs `lockctl conformance` with no options, on one store at a time.
+fn conformance_command(session: &mut Session) -> Result<String> {
     session.download(&downloads::ALL)?;
     let mut test = test_target(LOCKCTL_STORES)?;
-    test.env("LOCK_TEST_LOCKCTL", versions::install_lockctl()?).envs([suites::QUIET_MACHINE]);
-    test.args(["--", "--include-ignored", "--test-threads=1"]);
+    test.args(["--", "--ignored", "--test-threads=1"]).envs([suites::QUIET_MACHINE]);
     session.run(test).map(|()| String::new())
 }
 

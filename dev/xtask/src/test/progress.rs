@@ -1,4 +1,4 @@
-//! Remembers which parts of the slow tier have passed on a commit, so that a run can resume.
+//! Remembers which parts of the slow tiers have passed on a commit, so that a run can resume.
 
 use std::{fs, io, path::PathBuf};
 
@@ -8,8 +8,6 @@ use crate::{
 };
 
 /// The parts that have passed with one commit and seed.
-///
-/// Each part has a file of its own, because two processes run them.
 pub(super) struct Progress {
     /// `None` if the working tree is not that of a commit. Nothing is remembered then.
     commit: Option<String>,
@@ -35,7 +33,7 @@ impl Progress {
     /// Runs a part, which returns its line of the summary if it passes.
     pub(super) fn record(&self, part: &str, run: impl FnOnce() -> Option<String>) -> Result {
         let file = self.file(part);
-        let _ = fs::remove_file(&file); // it may not exist
+        self.forget(part);
 
         // The tree can be edited while a run takes its hours.
         let is_unchanged = || self.is_kept() && clean_commit() == self.commit;
@@ -50,9 +48,9 @@ impl Progress {
         fs::write(&file, line).map_err(failed)
     }
 
-    /// Makes the next run start from the beginning.
-    pub(super) fn forget(&self) {
-        let _ = fs::remove_dir_all(&self.directory); // it may not exist
+    /// Makes the next run repeat a part.
+    pub(super) fn forget(&self, part: &str) {
+        let _ = fs::remove_file(self.file(part)); // it may not exist
     }
 
     fn file(&self, part: &str) -> PathBuf {

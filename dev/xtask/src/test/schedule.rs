@@ -3,10 +3,11 @@
 use std::{ffi::OsStr, time::Duration};
 
 use super::{
-    binaries::{Binary, select},
+    binaries::{Binary, build, select},
     jobs::{Job, Queue},
     tiers::{self, matches},
 };
+use crate::run::Result;
 
 /// The tests that need much CPU time and have no deadline in real time, so that a low priority
 /// cannot fail them.
@@ -36,7 +37,7 @@ const AZURITE_THREADS: usize = 3;
 const EXAMPLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How a run uses the machine.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub(super) struct Pace {
     /// The value of `LOCK_TESTKIT_TIER`, which the test kit's module `tier` explains.
     effort: Option<&'static str>,
@@ -48,7 +49,7 @@ impl Pace {
     pub(super) const QUICK: Self = Self { effort: Some("quick"), threads: 16 };
     pub(super) const CI: Self = Self { effort: Some("ci"), threads: 8 };
 
-    /// The pace of the slow tier, which reduces only the [`tiers::VARIANTS`].
+    /// The pace of the nightly tier, which reduces only the [`tiers::VARIANTS`].
     pub(super) const fn full(threads: usize) -> Self {
         Self { effort: None, threads }
     }
@@ -100,7 +101,11 @@ impl Schedule {
         let rest = rest.chain(on_azurite).collect();
 
         let simulated = select(binaries, is_simulated);
-        let simulated = simulated.iter().map(|binary| pace.job(binary, 2).in_background());
+        // The quick tier must finish on a busy machine too, which has no idle time to spare.
+        let simulated = simulated.iter().map(|binary| match pace {
+            Pace::QUICK => pace.job(binary, 2),
+            _ => pace.job(binary, 2).in_background(),
+        });
         Self {
             foreground: vec![
                 Queue { width: sleepy.len(), jobs: sleepy },
@@ -108,6 +113,12 @@ impl Schedule {
             ],
             background: Queue { jobs: simulated.collect(), width: 2 },
         }
+    }
+
+    /// Builds and schedules the tests that CI has for one store.
+    pub(super) fn of_store(name: &str) -> Result<Self> {
+        let build = build(&tiers::ci_targets(Some(&format!("lock-{name}"))))?;
+        Ok(Self::new(&select(&build.binaries, tiers::in_ci()), Pace::CI))
     }
 
     /// Sets an environment variable for the jobs so far.

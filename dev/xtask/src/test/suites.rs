@@ -1,4 +1,4 @@
-//! Divides the workspace's tests among the parts of the release checks.
+//! Divides the workspace's tests among the parts of the nightly tier.
 //!
 //! A test belongs to the first of the [`GROUPS`] that selects it, and otherwise to the part
 //! `workspace`, unless CI runs it. So no test is left out, and none runs twice.
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn workspace_has_what_neither_ci_nor_a_group_runs() {
         let is_left = leftovers(&["lock-redis/servers", "lock-core/lib"]);
-        assert!(is_left("lock-redis/topologies", "redis_unix::a"));
+        assert!(is_left("lock-redis/topologies", "redis_pool::a"));
         assert!(is_left("lock-redis/servers", "redis::u1_a_tombstone_lasts_for_a_minute"));
         assert!(is_left("lock-core/lib", tiers::LATENCY_BOUNDS[0]));
 

@@ -1,4 +1,4 @@
-//! Which tests belong to the quick tier, and which only the slow tier runs. CI runs all others.
+//! Which tests belong to the quick tier, and which only the nightly tier runs. CI runs all others.
 
 use super::{
     binaries::Binary,
@@ -26,7 +26,7 @@ const QUICK_UNIT_TESTS: [&str; 3] = ["lock-core", "lock-memory", "lock-recipes"]
 const ALSO_IN_CI: [(&str, &str); 3] =
     [("lock-redis", "distributed"), ("lock-kubernetes", "cluster"), ("lockctl", "stores")];
 
-/// The test targets that repeat a store's suites in another configuration. The slow tier runs them
+/// The test targets that repeat a store's suites in another configuration. The nightly tier runs them
 /// at [`CI_EFFORT`], like the suites on Valkey and MySQL.
 pub(super) const VARIANTS: [&str; 5] = [
     "lock-mysql/mysql_polling",
@@ -167,7 +167,7 @@ pub(super) const LATENCY_BOUNDS: [&str; 7] = [
     "waiting::foreign_lockers::dead_head_is_skipped_when_a_pause_is_due",
 ];
 
-/// The lock cases that sleep for minutes in the slow tier, and are skipped in the others.
+/// The lock cases that sleep for minutes in the nightly tier, and are skipped in the others.
 const LONG_SLEEPS: [&str; 3] = [
     "m3_waiters_keep_their_places_during_a_long_wait",
     "u1_a_tombstone_lasts_for_a_minute",
@@ -207,7 +207,7 @@ pub(super) fn has_quick_unit_tests(binary: &str) -> bool {
 }
 
 /// Returns a function that tells whether a binary's test runs for every change, rather than only in
-/// the slow tier.
+/// the nightly tier.
 pub(super) fn in_ci() -> impl Fn(&str, &str) -> bool {
     let deferred = slow_only();
     move |binary, test| binary == ONE_REDIS || !deferred.iter().any(|filter| matches(test, filter))
@@ -267,7 +267,7 @@ pub(super) fn check_filters(binaries: &[Binary], filters: &[impl AsRef<str>]) ->
     })
 }
 
-/// Lists the tests that `test ci` leaves to the slow tier, unless they are in [`ONE_REDIS`].
+/// Lists the tests that `test ci` leaves to the nightly tier, unless they are in [`ONE_REDIS`].
 fn slow_only() -> Vec<String> {
     let client_only = tests(&LOCK_SUITES, LOCK_CASES, &CLIENT_ONLY);
     let covered = COVERED_ELSEWHERE.map(|(suite, families)| tests(&[suite], LOCK_CASES, families));

@@ -10,11 +10,8 @@ use super::{
 use crate::{
     run::{Result, command, run, show, try_all},
     sources::read,
-    toolchain::{ARM, Toolchain},
+    toolchain::{self, ARM},
 };
-
-/// The newest version for which conda-forge has the standard library for Arm.
-const FALLBACK_COMPILER: &str = "1.94.0";
 
 /// How many processes run the quickstart at once, and how often each of them takes the lock.
 const PROCESSES: usize = 3;
@@ -30,13 +27,12 @@ pub(crate) fn arm(redis: Command) -> Result<String> {
     program.write("src/main.rs", &manual::readme_program(&read("README.md")?)?)?;
     program.write("src/bin/quickstart.rs", &read("examples/quickstart.rs")?)?;
 
-    let toolchain = Toolchain::cross(&[ARM], FALLBACK_COMPILER)?;
-    let mut build = toolchain.cargo(&format!("build --target {ARM}"))?;
+    let mut build = toolchain::cargo_for(ARM, "build")?;
     build.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
     build.current_dir(program.directory());
     run(build)?;
 
-    let binaries = toolchain.target_directory()?.join(ARM).join("debug");
+    let binaries = toolchain::target_directory()?.join(ARM).join("debug");
     let redis = Redis::start(program.directory(), redis)?;
     let sqlite = format!("sqlite://{}/locks.db", program.directory().display());
     try_all([redis.url(), sqlite], |url| {
@@ -45,8 +41,7 @@ pub(crate) fn arm(redis: Command) -> Result<String> {
     })?;
 
     let grants = PROCESSES * GRANTS_PER_PROCESS;
-    let version = toolchain.version();
-    Ok(format!("{grants} contended grants on each of Redis and SQLite, with Rust {version}"))
+    Ok(format!("{grants} contended grants on each of Redis and SQLite"))
 }
 
 fn emulated(binary: &Path) -> Command {

@@ -22,7 +22,7 @@ async fn days_around_both_clock_changes() {
 
 /// Covers J1, J3, J5, J6.
 #[tokio::test(start_paused = true)]
-#[ignore = "takes minutes; `cargo xtask test release` runs it"]
+#[ignore = "takes minutes; `cargo xtask test nightly` runs it"]
 async fn weeks_around_both_clock_changes() {
     let seed = std::env::var("LOCK_TESTKIT_SEED").map_or(2027, |seed| seed.parse().unwrap());
     simulate(seed, 76..97).await;
