@@ -47,6 +47,8 @@ struct Findings {
     holder: Option<Holder>,
     /// The time left of `--at-least`.
     pause: Option<Duration>,
+    /// Whether the last run's occurrence has failed for good.
+    is_given_up: bool,
 }
 
 /// `lockctl status`
@@ -64,11 +66,19 @@ pub(crate) async fn status(store: &Store, args: &StatusArgs, json: bool) -> Resu
         Some(_) => None,
     };
 
+    let last = status.as_ref().and_then(|status| status.last.as_ref());
+    let failed = last.filter(|run| run.outcome != Some(RunOutcome::Succeeded));
+    let is_given_up = match failed.and_then(|run| run.occurrence.as_ref()) {
+        // An ACL may predate this key.
+        Some(name) => holder_of(&format!("{key}/fail/{name}")).await.is_ok_and(|it| it.is_some()),
+        None => false,
+    };
+
     let problem = match &status {
         Some(status) => check(status, args).map(|problem| format!("the job `{key}` {problem}")),
         None => Some(no_record(store, key)),
     };
-    let findings = Findings { status, holder, pause };
+    let findings = Findings { status, holder, pause, is_given_up };
 
     if json {
         say::json(&findings.to_json(store, key, problem.as_deref()));
@@ -226,6 +236,7 @@ impl Findings {
             format!("for {}, made {made}", request.occurrence)
         });
         let pause = status.pause.as_ref();
+        let given_up = self.is_given_up.then(|| "none, because the occurrence was given up".into());
 
         let rows = [
             ("schedule", status.schedule.clone()),
@@ -238,7 +249,7 @@ impl Findings {
             ("last run", Some(status.last.as_ref().map_or_else(|| "none".into(), run))),
             ("error", status.last.as_ref().and_then(|last| last.error.clone())),
             ("last success", Some(status.last_success.as_ref().map_or_else(|| "none".into(), run))),
-            ("retry", status.retry_at.map(when)),
+            ("retry", status.retry_at.map(when).or(given_up)),
             ("next", Some(next)),
             ("overdue by", status.overdue().map(say::brief)),
             ("occurrences", status.schedule.as_ref().map(|_| counts(status))),
@@ -261,6 +272,7 @@ impl Findings {
             "last": status.and_then(|status| status.last.as_ref()).map(run_to_json),
             "last_success": status.and_then(|status| status.last_success.as_ref()).map(run_to_json),
             "retry_at": status.and_then(|status| utc(status.retry_at?)),
+            "given_up": self.is_given_up,
             "next": status.and_then(|status| utc(status.next?)),
             "paused_for_s": self.pause.map(|pause| pause.as_secs_f64()),
             "overdue_s": status.and_then(JobStatus::overdue).map(|late| late.as_secs_f64()),

@@ -1,29 +1,20 @@
 //! `--give-up-on`.
 
-use std::fs;
-
 use nix::sys::signal::Signal;
-use serde_json::json;
 
 use crate::{Site, assert_contains};
 
 #[test]
 fn cron_attempts_an_occurrence_again_until_it_exits_with_a_listed_code() {
     let site = Site::new();
-    let script = "echo ran >> runs; test -e repaired || exit $((LOCK_HELD_ATTEMPT + 1))";
-    let options = "--attempts 9 --backoff 1ms --give-up-on 3 --give-up-on 9";
-    let _replica = site.spawn(&format!("cron k @yearly {options} -c '{script}'"));
-    site.wait_for_status(|status| status["next"].is_string());
+    let script = "echo $LOCK_HELD_OCCURRENCE >> runs; exit $((LOCK_HELD_ATTEMPT + 1))";
+    let options = "--catch-up all --attempts 9 --backoff 1ms --give-up-on 3 --give-up-on 9";
+    let mut replica = site.spawn(&format!("cron k '@every 1s' {options} -c '{script}'"));
+    replica.wait_for("exit code 3, so the occurrence was given up");
 
-    let _trigger = site.spawn("trigger k");
-    let status = site.wait_for_status(|status| status["last"]["attempt"] == 2);
-    assert_eq!(status["retry_at"], json!(null));
-    assert_contains(&site.lockctl("status k", 0), "exit code 3, so the occurrence was given up");
-    assert_eq!(site.lines("runs", 2).len(), 2);
-
-    fs::write(site.path("repaired"), "").unwrap();
-    let occurrence = status["last"]["occurrence"].as_str().unwrap();
-    site.lockctl(&format!("retry k --occurrence {occurrence}"), 0);
+    let runs = site.lines("runs", 3);
+    assert!(runs[0] == runs[1] && runs[1] != runs[2], "{runs:?}");
+    site.wait_for_status(|status| status["given_up"] == true);
 }
 
 #[test]
@@ -32,6 +23,7 @@ fn run_gives_up_for_every_host() {
     let run =
         |code| format!("run k --occurrence 1 --give-up-on 3 -c 'echo ran >> runs; exit {code}'");
     site.lockctl(&run(4), 4);
+    assert_eq!(site.json("status k")["given_up"], false);
     assert_contains(&site.lockctl(&run(3), 3), "to allow another attempt");
     assert_contains(&site.lockctl("status k", 0), "given up");
 
