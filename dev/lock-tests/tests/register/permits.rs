@@ -1,6 +1,6 @@
 //! How a provider's permits share their writes, under a limit of ten requests.
 
-use lock_core::{LockClient, LockGuard};
+use lock_core::{Error, LockClient, LockGuard};
 use lock_memory::{Fault, Faults, Verb};
 use lock_register::Limits;
 use serde_json::Value;
@@ -127,4 +127,16 @@ async fn readers_that_fit_into_the_record_are_not_refused_with_the_others() {
     let guards: Vec<LockGuard> = attempts.join_all().await.into_iter().flatten().collect();
     assert!(guards.len() >= 4, "{}", guards.len());
     assert!(reader.try_acquire().await.unwrap_err().is_unsupported());
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_beyond_the_limit_are_refused_without_further_requests() {
+    let client = Server::start().connect(20);
+    let reader = LockClient::new(client.provider.clone()).lock("k").shared();
+    let attempts: JoinSet<_> = (0..500).map(|_| reader.clone().try_acquire()).collect();
+    let results = attempts.join_all().await;
+
+    let refused = results.iter().filter(|one| one.as_ref().is_err_and(Error::is_unsupported));
+    assert_eq!(refused.count(), 300);
+    assert!(client.take_calls().len() < 20);
 }
