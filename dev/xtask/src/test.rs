@@ -202,7 +202,7 @@ fn named_parts(names: &[&str]) -> Result<ExitCode> {
     })
 }
 
-/// Prepares a session for parts. `arguments` are those of `cargo xtask test`.
+/// Prepares a session for parts. `arguments` are what follows `cargo xtask test`.
 fn with_parts(arguments: &str, run: impl FnOnce(&mut Session, &Progress)) -> Result<ExitCode> {
     let start = Instant::now();
     let mut session = Session::begin()?;

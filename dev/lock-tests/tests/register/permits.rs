@@ -117,7 +117,7 @@ async fn undos_that_share_a_write_free_every_permit_without_filling_the_record()
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_that_fit_into_the_record_are_not_refused_with_the_others() {
+async fn readers_that_fit_into_the_record_are_not_rejected_with_the_others() {
     let server = Server::start();
     server.state().limits = Limits::default().with_record(16 * 1024);
     let locks = LockClient::new(server.connect(20).provider);
@@ -130,13 +130,13 @@ async fn readers_that_fit_into_the_record_are_not_refused_with_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_beyond_the_limit_are_refused_without_further_requests() {
+async fn readers_beyond_the_limit_are_rejected_without_further_requests() {
     let client = Server::start().connect(20);
     let reader = LockClient::new(client.provider.clone()).lock("k").shared();
     let attempts: JoinSet<_> = (0..500).map(|_| reader.clone().try_acquire()).collect();
     let results = attempts.join_all().await;
 
-    let refused = results.iter().filter(|one| one.as_ref().is_err_and(Error::is_unsupported));
-    assert_eq!(refused.count(), 300);
+    let rejected = results.iter().filter(|one| one.as_ref().is_err_and(Error::is_unsupported));
+    assert_eq!(rejected.count(), 300);
     assert!(client.take_calls().len() < 20);
 }
