@@ -31,8 +31,7 @@ impl Record {
             return true;
         }
         if lease.offered.is_some() {
-            let period = micros(Signal::CONFIRM_WINDOW) * WINDOWS_WHILE_OFFERED;
-            return self.departures(period, time) < MAX_DEPARTURES;
+            return self.recent_departures(time) < MAX_DEPARTURES;
         }
 
         // A holder that can lock the record needs no protection.
@@ -42,6 +41,11 @@ impl Record {
         // An automatic renewal should have succeeded by now, so it may be losing its races.
         let is_late = lease.ends <= time.expiry(lease.ttl / 20 * 11);
         self.departures(lease.ttl / 3, time) < if is_late { 1 } else { MAX_DEPARTURES }
+    }
+
+    /// Counts the waiters that have left within the last few confirmation windows.
+    pub(crate) fn recent_departures(&self, time: &Time) -> usize {
+        self.departures(micros(Signal::CONFIRM_WINDOW) * WINDOWS_WHILE_OFFERED, time)
     }
 
     /// Counts the waiters that have left within this many microseconds.

@@ -140,6 +140,8 @@ pub(crate) struct Race {
     last_grant: Duration,
     /// Whether that version has [`FEW`] holders and waiters.
     is_quiet: bool,
+    /// Whether it shows that a waiter has just left. An undo locks the record, but grants nothing.
+    has_departures: bool,
 }
 
 impl Race {
@@ -157,6 +159,7 @@ impl Race {
             locked_since: None,
             last_grant: Duration::MAX,
             is_quiet: false,
+            has_departures: false,
         }
     }
 
@@ -171,6 +174,7 @@ impl Race {
         self.last_grant = time.day().saturating_sub(Duration::from_micros(record.fencing));
         let is_crowded = record.queue.places().len() >= CROWD;
         self.is_quiet = record.queue.places().len() + record.holders.len() < FEW;
+        self.has_departures = record.recent_departures(time) > 0;
         if self.priority == Priority::Acquire && record.holders.len() >= FEW {
             self.is_regular = false;
         }
@@ -211,10 +215,10 @@ impl Race {
         (losses > 0 || !limits.has_record_locks()).then(|| self.priority.backoff(losses, took))
     }
 
-    /// Returns whether a refusal counts as a lost race. Unless the key has just been granted, the
-    /// record may be blocked instead, which is an outage.
+    /// Returns whether a refusal counts as a lost race. Unless the key has just been granted or a
+    /// waiter has just left, the record may be blocked instead, which is an outage.
     pub(crate) fn is_refused_by_rival(&self) -> bool {
-        self.last_grant < BLOCKED_AFTER
+        self.last_grant < BLOCKED_AFTER || self.has_departures
     }
 
     /// Records that the record was locked, and decides when to try again.
