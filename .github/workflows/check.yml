@@ -52,7 +52,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     outputs:
-      parts: ${{ steps.all.outputs.parts || '["builds", "licenses", "platforms", "tls"]' }}
+      parts: ${{ steps.all.outputs.parts || '["builds", "licenses", "tls"]' }}
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
@@ -85,14 +85,3 @@ jobs:
       - if: github.event_name == 'schedule'
         run: echo "LOCK_TESTKIT_SEED=$GITHUB_RUN_ID" >>"$GITHUB_ENV"
       - run: cargo xtask test ${{ matrix.part }}
-
-  # A failure prints its rule, and the command that replays its seed. The run goes on after it, so
-  # that a minor alarm cannot hide one that blocks a release.
-  simulation:
-    if: github.event_name == 'schedule'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v7
-      - uses: ./.github/actions/setup
-      - run: cargo xtask simulate 20m --failures 100

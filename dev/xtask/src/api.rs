@@ -3,12 +3,12 @@
 
 pub(crate) mod exports;
 
-use std::{fs, path::Path, process::Command};
+use std::{path::Path, process::Command};
 
 use crate::{
     manifest, releases,
     run::{Result, command, output, run, try_all},
-    tools,
+    sources, tools,
 };
 
 const FACADE: &str = "leasehold";
@@ -62,8 +62,7 @@ fn compare(tool: &Path, commit: &str, crates: &[String], features: &str) -> Resu
 fn compare_exports(commit: &str) -> Result {
     let root = format!("{FACADE}/src/lib.rs");
     let released = exports::of(&output(command(&format!("git show {commit}:{root}")))?);
-    let current = fs::read_to_string(&root).map_err(|error| format!("{root}: {error}"))?;
-    let current = exports::of(&current);
+    let current = exports::of(&sources::read(root)?);
     try_all(released, |export| match current.contains(&export) {
         true => Ok(()),
         false => Err(format!("`{FACADE}::{}` differs from {commit:.7}", export.name)),

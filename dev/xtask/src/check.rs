@@ -3,7 +3,6 @@
 mod citations;
 mod crates;
 mod facade;
-mod files;
 mod includes;
 mod installed;
 mod jitter;
@@ -15,7 +14,7 @@ use std::{fs, process::ExitCode, time::Instant};
 use crate::{
     manifest,
     run::{Result, cargo, output, run, show, try_all},
-    tools, versions,
+    tools,
 };
 
 /// Crates that `lock-core` must not depend on, because only backends need them.
@@ -32,7 +31,7 @@ const OUTSIDE: [&str; 3] = ["examples/backend", "dev/compat/peer", "dev/any-host
 /// A check: its name in the summary, and a function that returns a remark for the summary.
 type Step = (&'static str, fn() -> Result<String>);
 
-const STEPS: [Step; 17] = [
+const STEPS: [Step; 16] = [
     ("format", || run_cargo("fmt --all --check")),
     ("lints", lints),
     ("lints, no features", no_features),
@@ -49,7 +48,6 @@ const STEPS: [Step; 17] = [
     ("dependencies of lock-core", core_dependencies),
     ("crypto providers", crypto_providers),
     ("features of an installed lockctl", || report(&installed::check()?)),
-    ("both ends of the rusqlite range", versions::rusqlite_range),
 ];
 
 /// Runs every check whose name contains `filter`, continuing after failures, and prints a summary.

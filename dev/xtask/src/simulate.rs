@@ -2,11 +2,16 @@
 
 use std::process::{Command, ExitCode};
 
-use crate::run::{Result, cargo};
+use crate::run::{Result, cargo, run};
 
 /// Prepares the test of the fixed seeds, which would take ten times as long without optimization.
 pub(crate) fn fixed_seeds() -> Command {
     cargo("test --package lock-simulation --profile simulation --test simulation -- --ignored")
+}
+
+/// Runs fresh seeds. It goes on after a failure, so that a minor alarm cannot hide a serious one.
+pub(crate) fn nightly() -> Result<String> {
+    run(command(&["20m", "--failures", "100"])).map(|()| String::new())
 }
 
 /// Prepares the simulation's command, which parses its own arguments.

@@ -1,6 +1,6 @@
 //! Lists and reads the repository's files, and resolves paths between them.
 
-use std::{fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use crate::run::{Result, command, output};
 
@@ -12,9 +12,27 @@ pub(crate) fn list() -> Result<Vec<String>> {
     Ok(listing.split('\0').filter(|path| Path::new(path).exists()).map(str::to_owned).collect())
 }
 
+/// Copies the files of the repository into a directory.
+pub(crate) fn copy_to(directory: &Path) -> Result {
+    list()?.iter().try_for_each(|path| {
+        let file = directory.join(path);
+        let copied =
+            fs::create_dir_all(file.with_file_name("")).and_then(|()| fs::copy(path, file));
+        copied.map(drop).map_err(|error| format!("failed to copy {path}: {error}"))
+    })
+}
+
 pub(crate) fn read(file: impl AsRef<Path>) -> Result<String> {
     let file = file.as_ref();
     fs::read_to_string(file).map_err(|error| format!("failed to read {}: {error}", file.display()))
+}
+
+/// Reads the files under a directory whose names end in one of `suffixes`, by their paths.
+pub(crate) fn read_all(directory: &str, suffixes: &[&str]) -> Result<BTreeMap<String, String>> {
+    let mut paths = list()?;
+    paths.retain(|path| path.starts_with(directory));
+    paths.retain(|path| suffixes.iter().any(|suffix| path.ends_with(suffix)));
+    paths.into_iter().map(|path| read(&path).map(|text| (path, text))).collect()
 }
 
 /// Resolves `path` against the directory of `file`, or against the workspace root if it starts with

@@ -24,7 +24,7 @@ use std::{
 };
 
 use crate::run::{Result, cargo};
-use crate::{platforms, simulate};
+use crate::{manifest, platforms, simulate};
 use binaries::{build, build_unoptimized, select};
 use downloads::{AZURITE, DYNALITE, Download, KUBERNETES, MINIO};
 use jobs::Job;
@@ -191,7 +191,7 @@ pub(crate) fn tier(tier: Tier) -> Result<ExitCode> {
 }
 
 fn named_parts(names: &[&str]) -> Result<ExitCode> {
-    let known = [parts::names(&Tier::ALL)?, parts::only_by_name()?].concat();
+    let known = [parts::names(&Tier::ALL)?, manifest::opt_in_tests()?].concat();
     if let Some(name) = names.iter().find(|name| !known.iter().any(|part| part == *name)) {
         return Err(format!(
             "unknown name `{name}`; `cargo xtask list` shows the stores and parts"

@@ -1,7 +1,7 @@
 //! Finds the tools that some tasks need, or installs them under the target directory.
 
 use std::{
-    env,
+    env, fs,
     path::{self, PathBuf},
 };
 
@@ -20,6 +20,14 @@ pub(crate) fn directory(name: &str) -> Result<PathBuf> {
     let tools = env::var_os(VARIABLE).map_or_else(|| target().join("tools"), PathBuf::from);
     let directory = tools.join(name);
     path::absolute(&directory).map_err(|error| format!("{}: {error}", directory.display()))
+}
+
+/// Like [`directory`], but leaves the directory empty.
+pub(crate) fn empty_directory(name: &str) -> Result<PathBuf> {
+    let path = directory(name)?;
+    let removed = if path.exists() { fs::remove_dir_all(&path) } else { Ok(()) };
+    let created = removed.and_then(|()| fs::create_dir_all(&path));
+    created.map_err(|error| format!("failed to empty {}: {error}", path.display())).map(|()| path)
 }
 
 /// Finds a program on the `PATH`, or builds it from crates.io, which takes minutes.
@@ -52,7 +60,7 @@ pub(crate) fn from_conda_forge(name: &str, arguments: &str) -> Result<PathBuf> {
     let mut create = command("micromamba create --yes --quiet --override-channels -c conda-forge");
     create.arg("--prefix").arg(&prefix).args(arguments.split_whitespace());
     run(create)?;
-    std::fs::write(&marker, arguments).map_err(|error| format!("{}: {error}", marker.display()))?;
+    fs::write(&marker, arguments).map_err(|error| format!("{}: {error}", marker.display()))?;
     Ok(prefix)
 }
 
@@ -68,7 +76,7 @@ pub(crate) fn from_npm(name: &str, version: &str) -> Result<PathBuf> {
         let mut install = command(&format!("npm install {name}@{version} {options}"));
         install.arg(&prefix);
         run(install)?;
-        std::fs::write(&marker, "").map_err(|error| format!("{}: {error}", marker.display()))?;
+        fs::write(&marker, "").map_err(|error| format!("{}: {error}", marker.display()))?;
     }
     Ok(prefix.join("node_modules").join(name))
 }

@@ -18,7 +18,7 @@ mod rehearsal;
 
 pub(crate) use application::{kube_3, new_application};
 pub(crate) use arm::arm;
-pub(crate) use bounds::{minimal_versions, rusqlite_range};
+pub(crate) use bounds::minimal_versions;
 pub(crate) use install::install_lockctl;
 pub(crate) use pins::pinned_programs;
 pub(crate) use rehearsal::rehearsal;

@@ -1,4 +1,4 @@
-//! Runs the conformance suite in real time, on correct stores and on mutants.
+//! Runs the conformance suite in real time, on correct stores. `cargo xtask` skips the mutants.
 
 #![allow(
     clippy::unwrap_used,

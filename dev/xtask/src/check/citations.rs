@@ -13,14 +13,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::files;
-use crate::run::Result;
+use crate::{run::Result, sources};
 
 const CATALOGUE: [&str; 2] = ["docs/guarantees.md", "lock-testkit/CATALOGUE.md"];
 
 /// Lists unknown citations, duplicate entries and uncovered guarantees.
 pub(super) fn check() -> Result<Vec<String>> {
-    let mut files = files::read_all(".", &[".rs", ".md", ".lua", ".sql"])?;
+    let mut files = sources::read_all("", &[".rs", ".md", ".lua", ".sql"])?;
     if let Some(missing) = CATALOGUE.iter().find(|file| !files.contains_key(**file)) {
         return Err(format!("the catalogue file {missing} is missing"));
     }

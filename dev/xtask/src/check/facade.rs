@@ -3,12 +3,13 @@
 //! The lint `unnameable_types` gives each of them a path in its own crate. The facade must then
 //! re-export every item in the root of `lock-core`, and every other crate that it compiles.
 
-use std::{collections::BTreeSet, fs};
+use std::collections::BTreeSet;
 
 use crate::{
     api::exports::{self, Export},
     manifest,
     run::{Result, cargo, output},
+    sources::read,
 };
 
 /// A module of `lock-core` that has only prose. In the facade, this is the name of `lock-recipes`.
@@ -22,7 +23,6 @@ const TLS_THROUGH_CORE: [&str; 3] = ["lock-dynamodb", "lock-kubernetes", "lock-o
 
 /// Lists the items, crates and features that the facade lacks.
 pub(super) fn check() -> Result<Vec<String>> {
-    let read = |file| fs::read_to_string(file).map_err(|error| format!("{file}: {error}"));
     let facade = exports::of(&read("leasehold/src/lib.rs")?);
     let core = exports::of(&read("lock-core/src/lib.rs")?);
     let missing = core.iter().filter(|item| {

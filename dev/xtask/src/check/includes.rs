@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use super::files;
 use crate::{manifest, run::Result, sources};
 
 /// Lists the `#[path]` attributes in workspace crates that point into another crate.
@@ -10,7 +9,7 @@ use crate::{manifest, run::Result, sources};
 /// A crate outside the workspace counts as part of the member whose directory contains it. That
 /// lets `compat` test the same code that `compat/peer` compiles against the released versions.
 pub(super) fn foreign_paths() -> Result<Vec<String>> {
-    Ok(foreign_paths_in(&files::read_all(".", &[".rs"])?, &manifest::members()?))
+    Ok(foreign_paths_in(&sources::read_all("", &[".rs"])?, &manifest::members()?))
 }
 
 fn foreign_paths_in(files: &BTreeMap<String, String>, members: &[String]) -> Vec<String> {

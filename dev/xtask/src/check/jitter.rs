@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::files;
-use crate::run::Result;
+use crate::{run::Result, sources};
 
 /// The code that runs in such a test.
 const SOURCES: [&str; 3] = ["lock-core/src", "lock-memory/src", "lock-recipes/src"];
@@ -17,7 +16,7 @@ const GENERATORS: [&str; 2] = ["fastrand", "Rng::"];
 pub(super) fn other_sources() -> Result<Vec<String>> {
     let mut problems = Vec::new();
     for directory in SOURCES {
-        problems.extend(generators_in(&files::read_all(directory, &[".rs"])?));
+        problems.extend(generators_in(&sources::read_all(directory, &[".rs"])?));
     }
     Ok(problems)
 }

@@ -1,9 +1,8 @@
 //! Enforces the import order of modules in the larger crates.
 
-use std::{collections::BTreeMap, fs};
+use std::collections::BTreeMap;
 
-use super::files;
-use crate::run::Result;
+use crate::{run::Result, sources};
 
 /// Each crate's top-level modules. A module may import only from itself and earlier modules.
 const ORDERS: [(&str, &[&str]); 4] = [
@@ -83,13 +82,9 @@ const ORDERS: [(&str, &[&str]); 4] = [
 pub(super) fn check() -> Result<Vec<String>> {
     let mut problems = Vec::new();
     for (name, order) in ORDERS {
-        let root = format!("{name}/src/lib.rs");
-        let text = fs::read_to_string(&root).map_err(|error| format!("{root}: {error}"))?;
-        problems.extend(violations(
-            &text,
-            &files::read_all(&format!("{name}/src"), &[".rs"])?,
-            order,
-        ));
+        let root = sources::read(format!("{name}/src/lib.rs"))?;
+        let files = sources::read_all(&format!("{name}/src"), &[".rs"])?;
+        problems.extend(violations(&root, &files, order));
     }
     Ok(problems)
 }

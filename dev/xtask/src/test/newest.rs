@@ -3,11 +3,7 @@
 //! Those are the versions that a new program gets. The other tests use the lock file, which
 //! falls behind, and a driver can change its behaviour and still compile.
 
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{path::Path, process::Command};
 
 use super::{downloads, session::Session};
 use crate::{
@@ -40,7 +36,8 @@ const TESTS: &str = "test --profile dev -p lockctl -p lock-kubernetes -p lock-ob
 
 pub(super) fn run(session: &mut Session) -> Result<String> {
     session.download(&downloads::ALL)?;
-    let root = copy_without_lock_file()?;
+    let root = tools::empty_directory("newest-drivers/sources")?;
+    sources::copy_to(&root)?;
     let versions = resolve(&root)?;
     let mut tests = cargo_in(&root, TESTS)?;
     // As `cargo install` builds it, without the features that other crates enable.
@@ -49,22 +46,7 @@ pub(super) fn run(session: &mut Session) -> Result<String> {
     Ok(versions)
 }
 
-/// Copies the repository into a tool directory, and returns the path of the copy.
-fn copy_without_lock_file() -> Result<PathBuf> {
-    let root = tools::directory("newest-drivers")?.join("sources");
-    let failed = |error: io::Error| format!("failed to prepare {}: {error}", root.display());
-    if root.exists() {
-        fs::remove_dir_all(&root).map_err(failed)?;
-    }
-    for file in sources::list()?.iter().filter(|file| *file != "Cargo.lock") {
-        let copy = root.join(file);
-        fs::create_dir_all(copy.parent().unwrap_or(&root)).map_err(failed)?;
-        fs::copy(file, copy).map_err(failed)?;
-    }
-    Ok(root)
-}
-
-/// Selects the dependencies of the copy, and returns the drivers' versions.
+/// Replaces the lock file of the copy, and returns the drivers' versions.
 fn resolve(root: &Path) -> Result<String> {
     run::run(cargo_in(root, "generate-lockfile")?)?;
     let list = "tree -p lockctl --all-features --edges normal --prefix none";

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     api, builds, manifest, platforms,
     run::{self, Result, cargo, try_all},
-    tools, versions,
+    simulate, tools, versions,
 };
 
 /// A part's name and description, and a function that runs it and returns a remark for the summary.
@@ -42,8 +42,7 @@ const RELEASE: [Part; 15] = [
     ("platforms", "`cargo check` for Windows and macOS", |_| platforms::cross_check()),
     ("tls", "the stores built alone, on servers that offer only TLS 1.2 or only 1.3", tls),
     ("new-application", "the manual's `cargo add` commands, without our lock file", |_| {
-        servers::ensure(&[servers::REDIS])?;
-        versions::new_application(servers::redis()?)
+        versions::new_application()
     }),
     ("newest-drivers", "`lockctl` on every store, installed without `--locked`", newest::run),
     ("pinned-programs", "programs that pin old versions of their dependencies", |_| {
@@ -72,7 +71,7 @@ const RELEASE: [Part; 15] = [
 
 /// The nightly tier also has the [`GROUPS`], and the test targets with `test = false`, which are
 /// named `crate/target`.
-const NIGHTLY: [Part; 8] = [
+const NIGHTLY: [Part; 9] = [
     ("workspace", "the tests that neither CI nor another part has", suites::workspace),
     ("valkey", "the lock suite on Valkey", suites::valkey),
     ("mysql-crowds", "the crowds on MySQL instead of MariaDB", mysql::crowds),
@@ -84,6 +83,7 @@ const NIGHTLY: [Part; 8] = [
     }),
     ("year", "scheduled jobs in the weeks around a year's clock changes", |_| year()),
     ("model", "the large models of the quorum and the register; needs 8 GB", |_| model()),
+    ("simulation", "twenty minutes of the simulation, with fresh seeds", |_| simulate::nightly()),
 ];
 
 const ROLLING: &str = "compat/rolling";
@@ -111,13 +111,7 @@ pub(super) fn names(tiers: &[Tier]) -> Result<Vec<String>> {
     Ok(described.into_iter().flatten().map(|(name, _)| name).collect())
 }
 
-/// Lists the test targets that belong to no tier: a benchmark, and those that other parts cover.
-pub(super) fn only_by_name() -> Result<Vec<String>> {
-    let mut targets = manifest::opt_in_tests()?;
-    targets.retain(|name| is_only_by_name(name));
-    Ok(targets)
-}
-
+/// Returns whether a test target belongs to no tier: a benchmark, or one that other parts cover.
 fn is_only_by_name(target: &str) -> bool {
     [LOCKCTL_STORES, BENCHMARK].contains(&target) || suites::is_divided(target)
 }
@@ -153,8 +147,8 @@ fn run_target(session: &mut Session, name: &str) -> Result<String> {
     if tiers::VARIANTS.contains(&name) {
         test.envs([tiers::CI_EFFORT]);
     }
-    // CI runs the same mutants in virtual time.
-    if name == "lock-testkit/virtual_time" {
+    // These targets share their stores with `suite`, in which CI runs the mutants.
+    if name.starts_with("lock-testkit/") {
         test.args(["--", "--skip", "_mutants::"]);
     }
     session.run(test).map(|()| String::new())

@@ -1,7 +1,7 @@
 //! Runs the newest release's manual, examples and example backend on today's crates.
 //!
-//! They stand in for the programs that follow that release's documentation, and are unchanged except
-//! for the changelog's upgrade steps.
+//! They stand in for the programs that follow that release's documentation, and are unchanged
+//! except for the changelog's upgrade steps.
 
 use std::{fs, path::Path};
 
@@ -26,7 +26,7 @@ const EXAMPLES: &str = "-p examples -p recipes -p service -p tasks";
 pub(super) fn run(session: &mut Session) -> Result<String> {
     let commit = releases::newest()?;
     let root = tools::directory("released-programs")?;
-    let tree = root.join("tree");
+    let tree = tools::empty_directory("released-programs/tree")?;
     assemble(commit, &tree)?;
 
     let mut commands = vec![
@@ -54,11 +54,6 @@ pub(super) fn run(session: &mut Session) -> Result<String> {
 /// Copies the latest commit to `tree`, and replaces its programs with those of `release`.
 fn assemble(release: &str, tree: &Path) -> Result {
     let failed = |error| format!("failed to prepare {}: {error}", tree.display());
-    if tree.exists() {
-        fs::remove_dir_all(tree).map_err(failed)?;
-    }
-    fs::create_dir_all(tree).map_err(failed)?;
-
     let archive = tree.with_extension("tar");
     for (commit, paths) in [("HEAD", &[":!examples"][..]), (release, &PROGRAMS)] {
         let mut git = command(&format!("git archive {commit} --output"));

@@ -3,7 +3,6 @@
 use std::{
     cmp::Reverse,
     ffi::OsString,
-    fs,
     process::{Command, ExitCode},
     time::{Duration, Instant, SystemTime},
 };
@@ -13,7 +12,6 @@ use super::{jobs, mysql, schedule::Schedule, scratch::Scratch, servers};
 use crate::{
     report::File,
     run::{Result, run, try_all},
-    tools,
 };
 
 /// The state of a test run, including the summary collected so far.
@@ -73,8 +71,7 @@ impl Session {
     /// Runs a step, which returns a remark for the summary. A failure does not stop the session.
     /// Returns the step's line of the summary if it has passed.
     ///
-    /// Each step has its own conformance report, because two steps can run the same suite. The
-    /// reports are kept in `conformance/` under the target directory.
+    /// Each step has its own conformance report, because two steps can run the same suite.
     pub(super) fn step(
         &mut self,
         name: &str,
@@ -85,9 +82,7 @@ impl Session {
         let wall_start = SystemTime::now();
         let outcome = File::empty().and_then(|report| {
             self.report = report;
-            let outcome = step(self);
-            self.keep_report(name)?;
-            outcome
+            step(self)
         });
         let line = format!("{name}, {} s", start.elapsed().as_secs());
         let line = match &outcome {
@@ -141,22 +136,6 @@ impl Session {
         }
         command.env("TMPDIR", self.scratch.path());
         self.report.attach_to(command);
-    }
-
-    /// Returns what the conformance suites have reported during this step.
-    fn report_text(&self) -> String {
-        fs::read_to_string(tools::target().join("conformance.tsv")).unwrap_or_default()
-    }
-
-    fn keep_report(&self, step: &str) -> Result {
-        let text = self.report_text();
-        if text.is_empty() {
-            return Ok(());
-        }
-        let directory = tools::target().join("conformance");
-        let file = directory.join(format!("{}.tsv", step.replace(['/', ' '], "-")));
-        let written = fs::create_dir_all(directory).and_then(|()| fs::write(&file, text));
-        written.map_err(|error| format!("failed to write {}: {error}", file.display()))
     }
 
     /// Prints the summary.

@@ -26,8 +26,8 @@ const QUICK_UNIT_TESTS: [&str; 3] = ["lock-core", "lock-memory", "lock-recipes"]
 const ALSO_IN_CI: [(&str, &str); 3] =
     [("lock-redis", "distributed"), ("lock-kubernetes", "cluster"), ("lockctl", "stores")];
 
-/// The test targets that repeat a store's suites in another configuration. The nightly tier runs them
-/// at [`CI_EFFORT`], like the suites on Valkey and MySQL.
+/// The test targets that repeat a store's suites in another configuration. The nightly tier runs
+/// them at [`CI_EFFORT`], like the suites on Valkey and MySQL.
 pub(super) const VARIANTS: [&str; 5] = [
     "lock-mysql/mysql_polling",
     "lock-postgres/behind_a_pooler",

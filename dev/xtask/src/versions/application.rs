@@ -1,13 +1,12 @@
 //! Follows the manual as a new user would, in a directory outside the checkout.
 
-use std::{fs, io, process::Command};
+use std::{fs, io};
 
 use super::{
     exporters,
     install::check_lockctl_from_a_registry,
     manual::{cargo_commands, first_example, readme_program, run_readme_program, split_off},
     program::Program,
-    redis::Redis,
 };
 use crate::{
     manifest,
@@ -20,22 +19,17 @@ const KUBERNETES: &str = "docs/stores/kubernetes.md";
 const KUBE_3: &str = "### If your program uses `kube` 3\n";
 
 /// Creates an application with the manual's `cargo add` commands and every feature, and runs the
-/// README's example on SQLite and Redis. Then checks `lockctl` without the lock file, and
-/// scrapes the lock metrics from each Prometheus exporter.
-///
-/// `redis` is the server's program.
-pub(crate) fn new_application(redis: Command) -> Result<String> {
+/// README's example on SQLite. Then checks `lockctl` without the lock file, and scrapes the lock
+/// metrics from each Prometheus exporter.
+pub(crate) fn new_application() -> Result<String> {
     let application = Program::create("new-application")?;
     let commands = add_dependencies(&application)?;
     application.write("src/main.rs", &readme_program(&read("README.md")?)?)?;
     application.write("tests/facade.rs", include_str!("../../application/facade.rs"))?;
     run(application.cargo("build")?)?;
 
-    let redis = Redis::start(application.directory(), redis)?;
-    let sqlite = format!("sqlite://{}/locks.db", application.directory().display());
-    try_all([sqlite, redis.url()], |url| {
-        run_readme_program(application.cargo("run --quiet")?, &url)
-    })?;
+    let url = format!("sqlite://{}/locks.db", application.directory().display());
+    run_readme_program(application.cargo("run --quiet")?, &url)?;
     run(application.cargo("test --quiet --test facade -- --skip compiled::")?)?;
 
     check_lockctl_from_a_registry()?;

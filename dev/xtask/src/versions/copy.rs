@@ -16,12 +16,8 @@ use crate::{
 ///
 /// Users' builds don't see our dev-dependencies, so they must not affect versions or features.
 pub(super) fn workspace(name: &str, crates: &[String]) -> Result<PathBuf> {
-    let root = tools::directory(name)?.join("sources");
+    let root = tools::empty_directory(&format!("{name}/sources"))?;
     let failed = |error: io::Error| format!("failed to prepare {}: {error}", root.display());
-    if root.exists() {
-        fs::remove_dir_all(&root).map_err(failed)?;
-    }
-    fs::create_dir_all(&root).map_err(failed)?;
     // `-p` keeps the modification times, so that Cargo can reuse an earlier build.
     let mut copy = command("cp -Rp");
     copy.args(crates).arg(&root);

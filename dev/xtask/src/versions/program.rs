@@ -10,6 +10,7 @@ use super::install::users_cargo;
 use crate::{
     manifest,
     run::{Result, run},
+    sources::read,
 };
 
 /// A directory outside the checkout, which is removed on drop.
@@ -95,10 +96,7 @@ impl Program {
 
     /// Returns the packages from a registry in the program's lock file, with their versions.
     pub(super) fn locked(&self) -> Result<Vec<(String, String)>> {
-        let file = self.directory().join("Cargo.lock");
-        let text = fs::read_to_string(&file)
-            .map_err(|error| format!("failed to read {}: {error}", file.display()))?;
-        Ok(registry_packages(&text))
+        Ok(registry_packages(&read(self.directory().join("Cargo.lock"))?))
     }
 }
 

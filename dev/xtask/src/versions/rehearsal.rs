@@ -60,12 +60,7 @@ fn unused_version() -> Result<String> {
 
 /// Copies the working tree into a new repository.
 fn copy_repository(copy: &Path) -> Result {
-    for path in sources::list()? {
-        let file = copy.join(&path);
-        let copied =
-            fs::create_dir_all(file.with_file_name("")).and_then(|()| fs::copy(&path, file));
-        copied.map_err(|error| format!("failed to copy {path}: {error}"))?;
-    }
+    sources::copy_to(copy)?;
 
     // If the checkout has been prepared already, its changelog has no section for the next version.
     let changelog = read("CHANGELOG.md")?.replacen("\n## ", "\n## Next (unreleased)\n\n## ", 1);
