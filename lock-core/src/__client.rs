@@ -2,6 +2,7 @@
 //!
 //! This is separate from `__private`, on which the client itself depends.
 
+pub use crate::acquiring::Wait;
 use crate::backend::Grant;
 pub use crate::client::{
     Hosting, check_seen_loss, default_wait, has_default_metadata, has_task_panicked,

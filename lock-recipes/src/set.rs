@@ -10,21 +10,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use lock_core::__client::{Hosting, default_wait, release_after_work, run_work};
+use lock_core::__client::{Hosting, Wait, default_wait, release_after_work, run_work};
 use lock_core::clock::Moment;
 use lock_core::{Acquire, CancellationToken, Error, ErrorKind, LockClient, LockKey, Result};
 
 use self::acquiring::Acquiring;
 pub use self::guard::{SetGuard, SetLease, SetLoss};
 use self::permits::Permits;
-
-/// How long a set waits for its keys.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Wait {
-    No,
-    AtMost(Duration),
-    Forever,
-}
 
 /// Several keys that are locked together.
 ///
@@ -214,7 +206,7 @@ impl LockSet {
         };
 
         let defaults = parts.iter().map(|(locks, _)| default_wait(locks));
-        let wait = self.wait.unwrap_or_else(|| Wait::AtMost(defaults.max().unwrap_or_default()));
+        let wait = self.wait.unwrap_or_else(|| defaults.fold(Wait::No, Wait::max));
         let mut acquiring = Acquiring::new(&self, first.clock(), wait);
         let plain = |parts: &[(LockClient, LockKey)]| -> Vec<_> {
             parts.iter().map(|(locks, key)| locks.lock(key)).collect()

@@ -50,4 +50,5 @@ mod wait;
 mod watching;
 
 pub(crate) use acquisition::Acquisition;
-pub(crate) use schedule::{Purpose, Wait, WaitSettings};
+pub use schedule::Wait;
+pub(crate) use schedule::{Purpose, WaitSettings};

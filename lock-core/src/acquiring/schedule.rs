@@ -19,9 +19,9 @@ pub(super) const MIN_RETRY_DELAY: Duration = Duration::from_millis(1);
 /// can be short by chance, and among a hundred waiters many will be.
 pub(super) const DELAYS_BEHIND_HEAD: u32 = 3;
 
-/// How long an acquisition may wait for a held key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wait {
+/// How long an acquisition may wait for a held key. A longer wait compares as greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Wait {
     /// Make a single attempt.
     No,
     /// Wait at most this long, with a final attempt at the deadline.

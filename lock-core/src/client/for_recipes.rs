@@ -26,12 +26,8 @@ pub fn request_timeout(locks: &LockClient) -> Duration {
 }
 
 /// Returns how long the client's locks wait by default.
-pub fn default_wait(locks: &LockClient) -> Duration {
-    match locks.defaults.wait {
-        Wait::No => Duration::ZERO,
-        Wait::AtMost(wait) => wait,
-        Wait::Forever => Duration::MAX,
-    }
+pub fn default_wait(locks: &LockClient) -> Wait {
+    locks.defaults.wait
 }
 
 /// Returns whether a lock with these settings would wait in the store's queue.

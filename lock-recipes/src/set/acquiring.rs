@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use lock_core::__client::Wait;
 use lock_core::clock::{Clock, Moment};
 use lock_core::{Acquire, Error, LockGuard, Result};
 
 use super::guard::loss_of;
-use super::{LockSet, SetGuard, SetLease, SetLoss, Wait};
+use super::{LockSet, SetGuard, SetLease, SetLoss};
 
 /// How many keys a set acquires one by one, at first and after each conflict, before it tries
 /// several concurrently. Small sets therefore never take a key out of order.
