@@ -350,15 +350,32 @@ async fn unprepared_statements_lock_no_key_during_a_round_trip() {
     assert!(locked.len() > 4 && locked.iter().all(|rows| *rows == Some(0)), "{locked:?}");
 }
 
+/// A renewal may take a third of the TTL. The client's clock stops after that time, so only its own
+/// delays count, and not how long the machine takes to open a connection.
+///
 /// Covers G6, R-25.
 #[tokio::test]
 async fn exhausted_pool_costs_no_short_lease() {
+    const SHORT: Duration = Duration::from_millis(750);
     let database = Database::create().await;
     let pool = pool(&database.config(), 1);
-    let locks = LockClient::new(provider(&pool).await);
-    let ttl = Duration::from_millis(750);
-    let guard = locks.lock("k").ttl(ttl).acquire().await.unwrap();
+    let provider = provider(&pool).await;
+    let held = acquire(&provider, "k").await;
     let _taken = pool.acquire().await.unwrap();
-    tokio::time::sleep(ttl * 4).await;
-    guard.release().await.unwrap();
+
+    // Paused time does not advance by itself while a blocking task runs.
+    tokio::time::pause();
+    let (_end, ended) = std::sync::mpsc::channel::<()>();
+    let stopped = tokio::task::spawn_blocking(move || ended.recv_timeout(PATIENCE));
+    let tick = async {
+        for _ in 0..SHORT.as_millis() / 3 {
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+    };
+    let renew = async { tokio::join!(held.renew(Ttl::new(SHORT).unwrap()), tick).0 };
+
+    tokio::select! {
+        renewal = renew => assert_matches!(renewal, Ok(Renewal::Renewed(_))),
+        _ = stopped => panic!("the renewal is still waiting for the pool"),
+    }
 }

@@ -157,9 +157,8 @@ const FAULTS: [&str; 4] =
     ["asynchronous faults", "blocking runtimes", "blocking renewals", "process contention"];
 
 /// The tests that assert a latency of under two seconds.
-pub(super) const LATENCY_BOUNDS: [&str; 7] = [
+pub(super) const LATENCY_BOUNDS: [&str; 6] = [
     "batches::held_key_costs_the_other_members_no_time_on_a_slow_link",
-    "sharing::exhausted_pool_costs_no_short_lease",
     "outages::wait_on_a_frozen_server_ends_soon_after_its_timeout",
     "waiting::a_foreign_release_is_noticed_soon",
     "waiting::disconnected_waiter_is_skipped_immediately",
