@@ -22,9 +22,12 @@ fn url(place: &Place, port: u16) -> String {
     place.service.url(&place.name, port) + "&skew=0s"
 }
 
-/// Connects without a probe, which has its own tests and would dwarf most cases.
 async fn connect(place: &Place, port: u16) -> Result<ObjectStoreProvider> {
-    let url = url(place, port);
+    connect_to(place, url(place, port)).await
+}
+
+/// Connects without a probe, which has its own tests and would dwarf most cases.
+async fn connect_to(place: &Place, url: String) -> Result<ObjectStoreProvider> {
     place.trust(&url);
     support::connect(&url).await
 }
@@ -131,12 +134,16 @@ client_conformance!(minio_clients, clients(Service::S3));
 
 client_conformance!(azurite_clients, clients(Service::Azure));
 
+/// The waiters do not queue. On a slow server, their writes could cost a distant holder its races,
+/// as the manual says. `dev/lock-tests` shows in paused time how the queue protects such a holder.
 fn links(service: Service) -> ClientSubject<Place> {
     let create = async move || Place::new(service);
-    ClientSubject::new(create, async |place| connect(place, place.service.port()).await)
+    let connect =
+        async |place: &Place, port| connect_to(place, url(place, port) + "&queue=off").await;
+    ClientSubject::new(create, async move |place| connect(place, place.service.port()).await)
         .relayed_with(
             |place| vec![loopback(place.service.port())],
-            async |place, relays| connect(place, relays[0].port()).await,
+            async move |place, relays| connect(place, relays[0].port()).await,
         )
         .renewal_round_trips(2)
         .reduce_load(10)

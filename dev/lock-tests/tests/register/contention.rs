@@ -8,6 +8,7 @@ use lock_core::{LockClient, LockProvider};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::api::{Api, Options, ms, secs};
 use crate::server::{Held, Server};
 
 /// The default timeout of a request.
@@ -128,4 +129,30 @@ async fn a_distant_attempt_on_a_busy_key_gets_an_answer() {
     for _ in 0..10 {
         locks.lock("k").shared().try_acquire().await.unwrap().release().await.unwrap();
     }
+}
+
+/// Each waiter writes the record when it joins the queue, and again when it leaves.
+///
+/// Covers G4, G6.
+#[tokio::test(start_paused = true)]
+async fn impatient_waiters_cannot_depose_a_distant_holder() {
+    let api = Api::start();
+    let lock =
+        |round_trip| api.connect(Options { round_trip, ..Options::default() }).locks.lock("k");
+    let guard = lock(ms(160)).ttl(secs(10)).acquire().await.unwrap();
+
+    let mut waiters = JoinSet::new();
+    for wait in (200..400).step_by(25) {
+        let lock = lock(ms(10)).wait_at_most(ms(wait));
+        waiters.spawn(async move {
+            while lock.clone().acquire().await.is_err() {
+                sleep(ms(10)).await;
+            }
+        });
+    }
+
+    sleep(secs(60)).await;
+    assert!(guard.is_held(), "{guard:?}");
+    drop(guard);
+    timeout(secs(5), waiters.join_next()).await.expect("the release should get through");
 }

@@ -200,8 +200,9 @@ pub(super) async fn impatient_waiters_cannot_depose_a_distant_holder(store: &Sto
     );
 
     holder.guards.clear();
-    // The lease has more than half of its TTL left.
-    if timeout(holder.ttl / 2, waiters.join_next()).await.is_err() {
+    // The lease has more than half of its TTL left. The waiters cannot show the release, because a
+    // slow server may be unable to grant even a free key within their wait.
+    if timeout(holder.ttl / 2, holder.locks.drain()).await.is_err() {
         store.stalls.excuse(holder.ttl / 2)?;
         panic!("guarantee G5: the holder's release did not get through");
     }
