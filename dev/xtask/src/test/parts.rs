@@ -36,10 +36,9 @@ impl Tier {
     }
 }
 
-const RELEASE: [Part; 15] = [
+const RELEASE: [Part; 14] = [
     ("licenses", "the dependencies against `deny.toml`", |_| licenses()),
     ("builds", "each published crate built alone", |_| builds::each_crate()),
-    ("platforms", "`cargo check` for Windows and macOS", |_| platforms::cross_check()),
     ("tls", "the stores built alone, on servers that offer only TLS 1.2 or only 1.3", tls),
     ("new-application", "the manual's `cargo add` commands, without our lock file", |_| {
         versions::new_application()
@@ -71,12 +70,13 @@ const RELEASE: [Part; 15] = [
 
 /// The nightly tier also has the [`GROUPS`], and the test targets with `test = false`, which are
 /// named `crate/target`.
-const NIGHTLY: [Part; 9] = [
+const NIGHTLY: [Part; 10] = [
     ("workspace", "the tests that neither CI nor another part has", suites::workspace),
     ("valkey", "the lock suite on Valkey", suites::valkey),
     ("mysql-crowds", "the crowds on MySQL instead of MariaDB", mysql::crowds),
     ("conformance-command", "`lockctl conformance` on six stores", conformance_command),
     ("supervision", "`lockctl` as PID 1 and under stress; needs user namespaces", supervision),
+    ("platforms", "`cargo check` for Windows and macOS", |_| platforms::cross_check()),
     ("arm", "the README's program and contended locks on Arm64, under qemu", |_| {
         servers::ensure(&[&servers::ARM[..], &[servers::REDIS]].concat())?;
         versions::arm(servers::redis()?)
