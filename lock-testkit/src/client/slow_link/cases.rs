@@ -199,10 +199,17 @@ pub(super) async fn impatient_waiters_cannot_depose_a_distant_holder(store: &Sto
         "guarantee E1: a waiter got the key while it was held"
     );
 
+    // A slow server may be unable to grant even a free key within the wait of an impatient waiter.
+    let patient = store.client(&[]).await?;
     holder.guards.clear();
-    // The lease has more than half of its TTL left. The waiters cannot show the release, because a
-    // slow server may be unable to grant even a free key within their wait.
-    if timeout(holder.ttl / 2, holder.locks.drain()).await.is_err() {
+    let succession = async {
+        holder.locks.drain().await;
+        waiters.shutdown().await;
+        patient.lock("key").wait_at_most(SOON).acquire().await.unwrap()
+    };
+
+    // The lease has more than half of its TTL left.
+    if timeout(holder.ttl / 2, succession).await.is_err() {
         store.stalls.excuse(holder.ttl / 2)?;
         panic!("guarantee G5: the holder's release did not get through");
     }
