@@ -5,7 +5,7 @@ use std::time::Duration;
 use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Release, Renewal, Transfer, Ttl};
 use lock_core::{Capability, FencingToken, LockKey, Result};
 
-use crate::cases::support::{elapsed, enqueue, expect_undone, grant, release};
+use crate::cases::support::{elapsed, enqueue, expect_undone, grant, held_key, release};
 use crate::subject::{Foreign, Subject};
 use crate::tracking::handle::Handle;
 
@@ -299,9 +299,7 @@ pub(crate) async fn x1_m3_the_queue_grants_nothing_while_a_foreign_lock_is_there
         return;
     }
 
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     let waiter = subject.lock(&key, subject.long());
     let _subscription = waiter.subscribe().await.unwrap();
     enqueue(&waiter).await;

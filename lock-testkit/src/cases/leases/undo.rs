@@ -6,7 +6,7 @@ use std::time::Duration;
 use lock_core::backend::{Attempt, Release};
 
 use crate::cases::support::{
-    elapsed, expect_held, expect_not_held, expect_same, expect_undone, grant, release,
+    elapsed, expect_held, expect_not_held, expect_same, expect_undone, grant, held_key, release,
 };
 use crate::subject::Subject;
 
@@ -123,9 +123,7 @@ pub(crate) async fn u1_bl18_an_undo_that_races_its_acquisition_frees_the_key(sub
 
 /// Undoing one owner neither blocks other owners nor affects the holder.
 pub(crate) async fn u1_an_undo_touches_no_other_owner(subject: &Subject) {
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     let undone: Vec<_> = (0..5).map(|_| subject.lock(&key, subject.long())).collect();
     for lock in &undone {
         expect_not_held(lock).await;

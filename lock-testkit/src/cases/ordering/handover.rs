@@ -13,7 +13,8 @@ use crate::base::skip::SkipKind;
 use crate::cases::support::check::assert_grows;
 use crate::cases::support::{
     elapsed, enqueue, expect_held, expect_holder, expect_lost, expect_not_handed, expect_not_held,
-    expect_refused, expect_same, expect_undone, grant, hand_over, release, renew, renew_for,
+    expect_refused, expect_same, expect_undone, grant, hand_over, held_key, release, renew,
+    renew_for,
 };
 use crate::subject::Subject;
 use crate::tracking::handle::Handle;
@@ -115,9 +116,7 @@ pub(crate) async fn e3_e4_a_late_handover_touches_no_successor(subject: &Subject
     if subject.lacks(Capability::HandOver) {
         return;
     }
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     release(&holder).await;
     let [next, successor] = pair(subject, &key);
     let fencing = grant(&successor).await;
@@ -131,9 +130,7 @@ pub(crate) async fn u1_a_key_is_not_handed_over_to_an_undone_owner(subject: &Sub
     if subject.lacks(Capability::HandOver) {
         return;
     }
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     let next = subject.lock(&key, subject.long());
     expect_not_held(&next).await;
     expect_refused(&holder, &next, "the next owner was undone").await;
@@ -147,9 +144,7 @@ pub(crate) async fn e2_f1_a_repeated_handover_is_one_grant(subject: &Subject) {
         return;
     }
 
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     let next = subject.lock(&key, subject.long());
 
     let first = hand_over(&holder, &next).await;
@@ -180,9 +175,7 @@ pub(crate) async fn e2_a_late_handover_cuts_no_lease_short(subject: &Subject) {
         return;
     }
 
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     let next = subject.lock(&key, subject.units(2));
     let first = hand_over(&holder, &next).await;
 
@@ -245,9 +238,7 @@ pub(crate) async fn m3_a_handover_passes_over_the_queue_and_reports_others(subje
         return;
     }
 
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     let other = subject.lock(&key, subject.long());
     let next = holder.on_same_provider(subject.claim(&key, subject.long()));
 

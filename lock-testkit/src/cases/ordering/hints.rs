@@ -6,7 +6,9 @@ use lock_memory::{Fault, Verb};
 use tokio::sync::oneshot;
 
 use crate::cases::support::check::assert_kind;
-use crate::cases::support::{elapsed, expect_hint, expect_not_held, grant, listen, release, renew};
+use crate::cases::support::{
+    elapsed, expect_hint, expect_not_held, grant, held_key, listen, release, renew,
+};
 use crate::subject::Subject;
 
 /// A listening waiter is signalled when the key is released.
@@ -14,9 +16,7 @@ pub(crate) async fn n1_a_release_wakes_a_waiter_that_listens(subject: &Subject) 
     if subject.lacks(Capability::Hints) {
         return;
     }
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     let waiter = subject.lock(&key, subject.long());
     let mut subscription = waiter.subscribe().await.unwrap();
     listen(&waiter).await;
@@ -182,9 +182,7 @@ pub(crate) async fn n1_u1_the_undo_of_a_waiter_ends_its_subscription(subject: &S
         return;
     }
 
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     let waiter = subject.lock(&key, subject.long());
     let mut subscription = waiter.subscribe().await.unwrap();
     listen(&waiter).await;

@@ -10,7 +10,7 @@ use crate::base::skip::SkipKind;
 use crate::cases::support::check::assert_grows;
 use crate::cases::support::{
     elapsed, enqueue, expect_held, expect_holder, expect_not_held, expect_served, expect_undone,
-    grant, release, renew,
+    grant, held_key, release, renew,
 };
 use crate::subject::Subject;
 use crate::tracking::handle::Handle;
@@ -156,9 +156,7 @@ pub(crate) async fn m3_bp5_a_dead_waiter_costs_one_confirmation_window_at_most(s
         return;
     }
 
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     let dead = queue_up(subject, &key).await;
     let next = queue_up(subject, &key).await;
 
@@ -187,9 +185,7 @@ pub(crate) async fn t1_a_queue_grants_a_short_claim_for_no_longer_than_its_ttl(s
         return;
     }
 
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     let ttl = Signal::CONFIRM_WINDOW / 4;
     if subject.ttls()[0] > ttl {
         return subject.unsupported("the provider's minimum TTL is longer than the TTL under test");
@@ -215,9 +211,7 @@ pub(crate) async fn t1_e2_a_confirmed_grant_has_its_whole_ttl_and_its_metadata(s
         return;
     }
 
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
 
     let metadata = match subject.has(Capability::Metadata) {
         true => Metadata::new("queued").unwrap(),
@@ -251,9 +245,7 @@ pub(crate) async fn u1_m3_bp5_an_undone_waiter_has_left_the_queue(subject: &Subj
     if subject.lacks(Capability::Queue) {
         return;
     }
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     let gone = queue_up(subject, &key).await;
     let mut next = queue_up(subject, &key).await;
     expect_not_held(&gone.lock).await;
@@ -267,9 +259,7 @@ pub(crate) async fn u1_m3_bp5_an_undone_grant_goes_to_the_next_in_the_queue(subj
     if subject.lacks(Capability::Queue) {
         return;
     }
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     let gone = queue_up(subject, &key).await;
     let mut next = queue_up(subject, &key).await;
     release(&holder).await;
@@ -286,9 +276,7 @@ pub(crate) async fn m3_bp5_only_an_attempt_that_queues_and_listens_takes_a_place
         return;
     }
 
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
 
     let passer_by = subject.lock(&key, subject.long());
     expect_held(&passer_by).await;

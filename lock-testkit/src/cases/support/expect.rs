@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use lock_core::backend::{Attempt, Release, Renewal, Signal, Subscription, Transfer, Ttl};
 use lock_core::clock::Sleep;
-use lock_core::{FencingToken, Holder, Result};
+use lock_core::{FencingToken, Holder, LockKey, Result};
 
+use crate::subject::Subject;
 use crate::tracking::handle::Handle;
 use crate::tracking::resend::Resent;
 
@@ -43,6 +44,14 @@ fn fencing_of(attempt: &Attempt) -> Option<Option<FencingToken>> {
 #[track_caller]
 pub(in crate::cases) fn grant(lock: &Handle) -> impl Future<Output = Option<FencingToken>> + Send {
     expect(lock, lock.try_acquire(), "a grant", fencing_of)
+}
+
+/// Acquires the key `k` with a long TTL, and returns it with its holder.
+pub(in crate::cases) async fn held_key(subject: &Subject) -> (LockKey, Handle) {
+    let key = subject.key("k");
+    let holder = subject.lock(&key, subject.long());
+    grant(&holder).await;
+    (key, holder)
 }
 
 /// Asserts that repeating the attempt returns the existing grant.

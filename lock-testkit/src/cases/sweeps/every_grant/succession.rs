@@ -4,8 +4,8 @@ use lock_core::Capability;
 use lock_core::backend::{Signal, Transfer};
 
 use crate::cases::support::{
-    elapsed, enqueue, expect_lost, expect_not_held, expect_served, grant, hand_over, release,
-    renew_with,
+    elapsed, enqueue, expect_lost, expect_not_held, expect_served, grant, hand_over, held_key,
+    release, renew_with,
 };
 use crate::subject::Subject;
 
@@ -79,9 +79,7 @@ pub(crate) async fn m3_e1_the_next_owner_of_a_hand_over_has_left_the_queue(subje
         return;
     }
 
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
     let next = holder.on_same_provider(subject.claim(&key, subject.long()));
     let _subscription = next.subscribe().await.unwrap();
     enqueue(&next).await;
@@ -133,9 +131,7 @@ pub(crate) async fn m3_bp5_a_waiter_without_a_subscription_holds_nobody_up(subje
         return;
     }
 
-    let key = subject.key("k");
-    let holder = subject.lock(&key, subject.long());
-    grant(&holder).await;
+    let (key, holder) = held_key(subject).await;
 
     let gone = subject.lock(&key, subject.long());
     let gone_subscription = gone.subscribe().await.unwrap();
