@@ -7,6 +7,10 @@ use lock_core::{Error, ErrorKind, LockKey, Result};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, RedisError};
 
+/// The driver can leave a request pending forever if the connection closes just as it is sent.
+/// A shorter timeout would discard late responses that still extend a lease (guarantee G6).
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// What `lock.lua` returns.
 pub(crate) struct Reply {
     pub(crate) word: String,
@@ -46,9 +50,10 @@ impl Store {
 }
 
 async fn open(client: Client) -> Result<MultiplexedConnection> {
-    // The lock client and `Connections` have their own timeouts.
-    let config =
-        AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+    // `Connections` limits connecting itself.
+    let config = AsyncConnectionConfig::new()
+        .set_connection_timeout(None)
+        .set_response_timeout(Some(RESPONSE_TIMEOUT));
     let connecting = client.get_multiplexed_async_connection_with_config(&config);
     let mut redis = connecting.await.map_err(translate)?;
     redis::cmd("PING").exec_async(&mut redis).await.map_err(translate)?;

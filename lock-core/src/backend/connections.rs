@@ -37,7 +37,8 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 ///   unusually long, the next one opens a new connection. That replaces the old ones if they still
 ///   have not responded by then.
 ///
-/// Turn off the driver's own reconnection, retries and request timeouts.
+/// Turn off the driver's own reconnection, retries and request timeouts. If it can leave a request
+/// pending after its connection has closed, give it a timeout of at least five seconds instead.
 ///
 /// # Examples
 ///

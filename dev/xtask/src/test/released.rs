@@ -18,8 +18,14 @@ const PROGRAMS: [&str; 5] = ["*.md", "docs", "examples", "*/examples/*", ":!dev"
 /// The upgrade steps that the release's programs need: a file, a text in it, and its replacement.
 ///
 /// Empty this list after each release.
-const UPGRADE_STEPS: [(&str, &str, &str); 1] =
-    [("examples/backend/Cargo.toml", r#""0.4""#, r#""0.5""#)];
+const UPGRADE_STEPS: [(&str, &str, &str); 2] = [
+    ("examples/backend/Cargo.toml", r#""0.4""#, r#""0.5""#),
+    (
+        "examples/backend/src/store.rs",
+        "set_response_timeout(None)",
+        "set_response_timeout(Some(Duration::from_secs(5)))",
+    ),
+];
 
 const EXAMPLES: &str = "-p examples -p recipes -p service -p tasks";
 
